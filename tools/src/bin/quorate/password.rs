@@ -19,30 +19,36 @@ const MAX_BYTES: usize = 4096;
 
 /// Reads the first line of `path`, in any supported text encoding; `-` is standard input.
 pub(crate) fn read(path: &Path) -> Result<SecretText, Failure> {
+    let line = read_first_line(path)?;
+    reject_stray_whitespace(path, &line)?;
+    Ok(SecretText::new(line))
+}
+
+/// Like [`read`], for a secret whose format has no whitespace at either end, such as a generated key or a URL.
+pub(crate) fn read_trimmed(path: &Path) -> Result<SecretText, Failure> {
+    Ok(SecretText::new(read_first_line(path)?.trim()))
+}
+
+fn read_first_line(path: &Path) -> Result<String, Failure> {
     let failed = |error: String| Failure::Local(format!("cannot read the secret from {}: {error}", path.display()));
     let text = textfile::read_text_file_or_stdin(path, MAX_BYTES).map_err(|error| failed(error.to_string()))?;
     match text.split(['\r', '\n']).next().unwrap_or_default() {
-        "" => Err(failed("the first line is empty".to_owned())),
-        line => {
-            warn_of_whitespace(path, line);
-            Ok(SecretText::new(line))
-        }
+        line if line.trim().is_empty() => Err(failed("the first line is empty".to_owned())),
+        line => Ok(line.to_owned()),
     }
 }
 
-/// `echo secret > file` in cmd.exe appends a space. It is not trimmed, because a real secret can end with one.
-pub(crate) fn warn_of_whitespace(path: &Path, secret: &str) {
-    if has_stray_whitespace(secret) {
-        crate::output::warn(&format!(
-            "the secret in {} has leading or trailing whitespace or a line break, which is not removed; if that is \
-             unintended, correct the file and set the secret again",
-            path.display()
-        ));
+/// `echo secret > file` in cmd.exe appends a space, but a real secret can also end with one. Standard input is exempt,
+/// so that such a secret can still be entered.
+pub(crate) fn reject_stray_whitespace(path: &Path, secret: &str) -> Result<(), Failure> {
+    if path.as_os_str() == "-" || secret == secret.trim() && !secret.contains(['\r', '\n']) {
+        return Ok(());
     }
-}
-
-fn has_stray_whitespace(secret: &str) -> bool {
-    secret != secret.trim() || secret.contains(['\r', '\n'])
+    Err(Failure::Local(format!(
+        "the secret in {} has leading or trailing whitespace, or a line break; remove it, or if it belongs to the \
+         secret, give `-` as the file and pass the secret on standard input",
+        path.display()
+    )))
 }
 
 /// Prompts twice for a new password, without echo. Raw mode ensures that Ctrl-C cannot leave echo disabled.
@@ -117,10 +123,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_spaces_between_words_pass_without_a_warning() {
-        assert!(!has_stray_whitespace("correct horse"));
-        for secret in ["secret ", "\tsecret", "secret\u{a0}", "secret\n# comment"] {
-            assert!(has_stray_whitespace(secret), "{secret:?}");
+    fn stray_whitespace_is_rejected_in_a_file_and_kept_on_standard_input() {
+        let file = Path::new("secret.txt");
+        assert!(reject_stray_whitespace(file, "correct horse").is_ok());
+        for secret in ["hunter2 ", "\thunter2", "hunter2\u{a0}", "hunter2\n# comment"] {
+            let error = reject_stray_whitespace(file, secret).unwrap_err().to_string();
+            assert!(error.contains("secret.txt") && !error.contains("hunter2"), "{error}");
+            assert!(reject_stray_whitespace(Path::new("-"), secret).is_ok(), "{secret:?}");
         }
     }
 

@@ -65,7 +65,8 @@ pub(crate) struct WebhookArgs {
     pub cloud_events: bool,
     /// File with the signing secret, at least 16 bytes [default: generate and print one]
     ///
-    /// The maximum is 256 bytes. A generated secret is printed only once, in JSON and YAML output as `secret`.
+    /// The maximum is 256 bytes; `-` is standard input. A generated secret is printed only once, in JSON and YAML output
+    /// as `secret`.
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
 }
@@ -135,10 +136,10 @@ pub(crate) async fn run(context: &Context, command: WebhookCommand) -> Result<()
 }
 
 fn read_secret_file(path: &Path) -> Result<String, Failure> {
-    let text = textfile::read_text_file(path, SECRET_FILE_MAX_BYTES);
+    let text = textfile::read_text_file_or_stdin(path, SECRET_FILE_MAX_BYTES);
     let text = text.map_err(|error| Failure::Local(format!("cannot read {}: {error}", path.display())))?;
     let secret = text.trim_end_matches(['\r', '\n']);
-    crate::password::warn_of_whitespace(path, secret);
+    crate::password::reject_stray_whitespace(path, secret)?;
     Ok(secret.to_owned())
 }
 

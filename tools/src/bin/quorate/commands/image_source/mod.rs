@@ -68,7 +68,7 @@ fn minutes(interval: Duration) -> u32 {
 
 fn read_urls(args: ImageUrlArgs) -> Result<ImageSourcePatch, Failure> {
     let read = |text: Option<String>, file: Option<PathBuf>| match file {
-        Some(file) => password::read(&file).map(Some),
+        Some(file) => password::read_trimmed(&file).map(Some),
         None => Ok(text.map(SecretText::new)),
     };
     let remove_checksum_url = args.checksum_url.as_deref() == Some("none");

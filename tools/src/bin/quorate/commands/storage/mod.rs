@@ -90,7 +90,7 @@ pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<()
             output::print_result(context.format, &result, result.key.expose())
         }
         StorageCommand::ImportKey { domain, key_file } => {
-            let body = DomainPassphrase { key: password::read(&key_file)? };
+            let body = DomainPassphrase { key: password::read_trimmed(&key_file)? };
             let response = client.call(routes::storage_key_import_key(&domain, &body)).await?;
             print_success(context, &response, &format!("storage domain {domain} has its key, and your copy is valid"))
         }
@@ -228,7 +228,10 @@ async fn build_add_request(context: &Context, args: DomainArgs) -> Result<Domain
     Ok(DomainAdd {
         name: args.name,
         place,
-        password: args.password_file.or(args.key_file).as_deref().map(password::read).transpose()?,
+        password: match args.key_file {
+            Some(path) => Some(password::read_trimmed(&path)?),
+            None => args.password_file.as_deref().map(password::read).transpose()?,
+        },
     })
 }
 

@@ -16,7 +16,9 @@ pub(crate) fn apply(args: &GuestSetupArgs, spec: &mut VmSpecBody) -> Result<(), 
         return Err(Failure::Usage("only one option can read standard input; use files for the others".to_owned()));
     }
     read_secret(&args.password_file, &mut spec.password)?;
-    read_secret(&args.product_key_file, &mut spec.product_key)?;
+    if let Some(path) = &args.product_key_file {
+        spec.product_key = Some(password::read_trimmed(path)?);
+    }
     read_secret(&args.domain_password_file, &mut spec.domain_password)?;
     if args.password {
         if !std::io::stdin().is_terminal() {
