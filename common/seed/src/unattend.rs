@@ -17,6 +17,8 @@ pub enum UnattendError {
     TooLarge(usize),
     #[error("it is not well-formed XML: {0}")]
     Syntax(String),
+    #[error(transparent)]
+    TooDeep(#[from] textfile::XmlDepthError),
     #[error("its root element is <{0}>; a Windows answer file has the root element <unattend>")]
     Root(String),
 }
@@ -29,6 +31,7 @@ pub fn normalized(text: &str) -> Result<String, UnattendError> {
     check_size(text.len())?;
     let truncate = |text: &str| text.chars().take(MAX_QUOTED_CHARS).collect::<String>();
     let document = roxmltree::Document::parse(text).map_err(|error| UnattendError::Syntax(syntax_cause(&error)))?;
+    textfile::check_xml_depth(&document)?;
     let root = document.root_element().tag_name().name();
     if root != "unattend" {
         return Err(UnattendError::Root(truncate(root)));

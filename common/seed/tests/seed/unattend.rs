@@ -69,3 +69,10 @@ fn an_invalid_file_is_rejected_with_the_cause() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn a_deeply_nested_file_is_rejected() {
+    let text = format!("<unattend>{}{}</unattend>", "<a>".repeat(9000), "</a>".repeat(9000));
+    let error = normalized(&text).unwrap_err().to_string();
+    assert!(error.contains("more than 128 levels"), "{error}");
+}

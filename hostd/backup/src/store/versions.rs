@@ -228,7 +228,9 @@ fn invalid_response(cause: impl std::fmt::Display) -> Error {
 }
 
 fn parse_xml(body: &str) -> Result<Document<'_>> {
-    Document::parse(body).map_err(invalid_response)
+    let document = Document::parse(body).map_err(invalid_response)?;
+    textfile::check_xml_depth(&document).map_err(invalid_response)?;
+    Ok(document)
 }
 
 /// The text of a child element, or an empty one.

@@ -44,6 +44,7 @@ impl FenceAgents {
 fn declared_options(xml: &str) -> Option<BTreeMap<String, bool>> {
     let options = roxmltree::ParsingOptions { allow_dtd: true, ..Default::default() };
     let document = roxmltree::Document::parse_with_options(xml, options).ok()?;
+    textfile::check_xml_depth(&document).ok()?;
     let mut declared = BTreeMap::new();
     for parameter in document.descendants().filter(|node| node.has_tag_name("parameter")) {
         let attribute = |tag: &str, name: &str| parameter.children().find(|it| it.has_tag_name(tag))?.attribute(name);

@@ -68,6 +68,7 @@ fn parse(envelope: &str) -> std::result::Result<Definition, String> {
     }
     let options = ParsingOptions { allow_dtd: false, nodes_limit: NODES_MAX, ..Default::default() };
     let document = Document::parse_with_options(envelope.trim(), options).map_err(|it| shortened(&it.to_string()))?;
+    textfile::check_xml_depth(&document).map_err(|error| error.to_string())?;
     let section = |kind| document.descendants().find(|it| is_section(*it, kind));
     let system = section("VirtualSystem").ok_or("it has no virtual system")?;
     let items: Vec<_> = system.descendants().filter(|it| it.tag_name().name() == "Item").collect();
