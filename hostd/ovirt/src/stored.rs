@@ -110,7 +110,7 @@ impl Location {
             match call.send("PATCH", &format!("disks/{id}"), Some(body)).await {
                 Ok(_) => comment.clear(),
                 // The site cannot store settings yet, or the disk is still to be created.
-                Err(Fault { status: 404 | 409, .. }) => {}
+                Err(fault) if fault.status == 404 || fault.detail.contains("feature level") => {}
                 Err(fault) => return Err(fault),
             }
         }

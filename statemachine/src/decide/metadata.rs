@@ -27,7 +27,7 @@ pub fn changed_metadata(before: &VmMetadata, change: &VmMetadataChange) -> Resul
     let description = change.description.as_ref().unwrap_or(&before.description).clone();
     validate::text("description", &description, DESCRIPTION_MAX)?;
     let comment = change.comment.as_ref().unwrap_or(&before.comment).replace("\r\n", "\n");
-    validate::text("comment", &comment.replace(['\n', '\t'], " "), COMMENT_MAX)?;
+    check_comment(&comment)?;
     let mut tags = normalized_tags(change.tags.as_ref().unwrap_or(&before.tags))?;
     tags.extend(normalized_tags(&change.add_tags)?);
     let tags = &tags - &normalized_tags(&change.remove_tags)?;
@@ -49,4 +49,9 @@ fn check_tag_count(tags: &BTreeSet<String>) -> Result<(), Rejection> {
         true => Ok(()),
         false => Err(validate::invalid("tags", reasons::too_many_tags(&TAGS_MAX))),
     }
+}
+
+/// Unlike other texts, a comment may have several lines.
+pub(crate) fn check_comment(comment: &str) -> Result<(), Rejection> {
+    validate::text("comment", &comment.replace(['\n', '\t'], " "), COMMENT_MAX)
 }

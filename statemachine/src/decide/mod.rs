@@ -61,6 +61,7 @@ mod webhook;
 pub use self::affinity::check_scheduling;
 pub use self::host::HOSTS_MAX;
 pub use self::metadata::changed_metadata;
+pub(crate) use self::metadata::check_comment;
 pub use self::min_level::MIN_FEATURE_LEVEL;
 pub use self::network::addresses::address_problem;
 pub use self::permission::{Right, Role};
@@ -68,7 +69,6 @@ pub use self::site::FEATURE_LEVEL;
 pub(crate) use self::site::limits_feature_level;
 pub use self::site_restore::SiteRestore;
 pub use self::validate::document::CheckedDocument;
-pub(crate) use self::validate::text as check_text;
 
 use self::context::Context;
 use crate::command::{Command, IdempotencyKey, Request};

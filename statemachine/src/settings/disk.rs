@@ -4,8 +4,6 @@ use super::settings;
 use crate::ids::DiskId;
 use crate::state::State;
 
-const MAX_COMMENT_BYTES: usize = 1024;
-
 settings! {
     DiskSetting,
     /// The settings of a disk.
@@ -16,9 +14,9 @@ settings! {
     /// Reject the deletion of the disk, and of a VM or template that would delete it
     DeleteProtected delete_protected: bool, level 14, flag "delete-protection", by Owner,
         clone reset, template reset, restore keep;
-    /// A note of at most 1024 bytes, which copies inherit and all who see the disk can read; an empty text removes it
+    /// A note of at most 8192 bytes, which copies inherit and all who see the disk can read; an empty text removes it
     Comment comment: String, level 14, flag "comment", by Manager,
-        clone keep, template keep, restore keep, check |text| crate::decide::check_text("comment", text, MAX_COMMENT_BYTES);
+        clone keep, template keep, restore keep, check |text| crate::decide::check_comment(text);
 }
 
 impl State {

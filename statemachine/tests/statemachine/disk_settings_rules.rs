@@ -99,16 +99,16 @@ fn the_admin_of_a_cluster_changes_only_the_comments_of_its_disks() {
     let [own, foreign] = ["web", "payroll"].map(|vm| first_disk(&spec(&site, vm)));
     let comment = |text: &str| DiskSetting::Comment(text.to_owned());
     site.set_up(set(own, &[PROTECTED]));
-    site.submit(&admin, set(own, &[comment("mine")])).unwrap();
+    site.submit(&admin, set(own, &[comment("mine,\non two lines")])).unwrap();
     for rejected in [
         set(foreign, &[comment("theirs")]),
         set(own, &[comment("both"), DiskSetting::DeleteProtected(false)]),
-        set(own, &[comment(&"x".repeat(1025))]),
+        set(own, &[comment(&"x".repeat(8193))]),
         set(own, &[comment("\u{1b}[2J")]),
     ] {
         site.submit(&admin, rejected).unwrap_err();
     }
-    assert_eq!(site.state().settings_of_disk(own), DiskSettings::default().with(&[PROTECTED, comment("mine")]));
+    assert_eq!(site.state().settings_of_disk(own), DiskSettings::default().with(&[PROTECTED, comment("mine,\non two lines")]));
 }
 
 #[test]

@@ -2,8 +2,10 @@
 //! none of them reads or attaches a disk, or names a path or an address that hosts would open.
 
 use crate::command::{CloneSource, DomainChange, VmChange, VmSpecChange};
+use crate::decide::storage::disk_settings::are_manager_editable;
 use crate::ids::{ClusterId, DiskId, DomainId, TemplateId};
 use crate::project::OwnedObject;
+use crate::settings::DiskSetting;
 use crate::state::{Roles, Scope, State, TemplateKey, UserRole};
 use crate::storage::{DiskContent, DomainPhase};
 
@@ -23,6 +25,14 @@ impl StorageRoles<'_> {
 
     pub(in crate::decide) fn manage_disk(&self, disk: DiskId) -> Option<ScopedRoles> {
         Some(domains_of(self.state, disk)?.map(admin_on).collect())
+    }
+
+    pub(in crate::decide) fn change_disk_settings(
+        &self,
+        disk: DiskId,
+        settings: &[DiskSetting],
+    ) -> Option<ScopedRoles> {
+        self.manage_disk(disk).filter(|_| are_manager_editable(self.state, settings))
     }
 
     pub(in crate::decide) fn move_disk(&self, disk: DiskId, target: DomainId) -> Option<ScopedRoles> {

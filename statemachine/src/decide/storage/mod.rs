@@ -90,7 +90,8 @@ command_table! {
         => disk::change(draft, *disk, name.as_deref(), *wipe);
     DiskSettingsChange { disk, name: None, wipe: None, settings }:
         level 14 max(DiskSetting::feature_level(settings)), role Admin,
-        permission DiskManage if are_manager_editable(settings), scope disk_settings(*disk, settings)
+        permission DiskManage if are_manager_editable(settings), scope disk_settings(*disk, settings),
+        storage_roles change_disk_settings(*disk, settings)
         => disk_settings::change(draft, *disk, settings);
     DiskSettingsChange { disk, name, wipe, settings }:
         level 14 max(DiskSetting::feature_level(settings)), role Admin, scope owner()
