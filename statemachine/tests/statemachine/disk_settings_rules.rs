@@ -108,7 +108,10 @@ fn the_admin_of_a_cluster_changes_only_the_comments_of_its_disks() {
     ] {
         site.submit(&admin, rejected).unwrap_err();
     }
-    assert_eq!(site.state().settings_of_disk(own), DiskSettings::default().with(&[PROTECTED, comment("mine,\non two lines")]));
+    assert_eq!(
+        site.state().settings_of_disk(own),
+        DiskSettings::default().with(&[PROTECTED, comment("mine,\non two lines")])
+    );
 }
 
 #[test]

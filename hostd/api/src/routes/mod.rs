@@ -15,20 +15,20 @@ use std::time::Duration;
 
 use crate::read::Item;
 
-/// The host first reads the repository, which takes minutes if it has many backups, and for a guest's files starts
-/// libguestfs.
-const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(1800);
+/// Long enough for a host to mount, to log in, to map a large disk, or to read a repository with many backups.
+pub const STORAGE_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The host first aggregates the samples and events of the period.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// How long a client waits for a response to the path with these segments, if the table declares that.
-pub fn declared_timeout(segments: &[&str]) -> Option<Duration> {
+pub fn declared_timeout(method: &str, segments: &[&str]) -> Option<Duration> {
     let is_match = |path: &str| {
         let pattern = path.split('/').skip(1);
         pattern.clone().count() == segments.len()
             && pattern.zip(segments).all(|(expected, actual)| expected.starts_with('{') || expected == *actual)
     };
-    table::TIMEOUTS.iter().find(|(path, _)| is_match(path)).map(|(_, timeout)| *timeout)
+    let row = table::TIMEOUTS.iter().find(|(name, path, _)| name.eq_ignore_ascii_case(method) && is_match(path));
+    row.map(|(.., timeout)| *timeout)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,13 +73,14 @@ pub enum NotJson {}
 
 /// Declares routes, each as `Method "path" operation_id(path parameters) query(T) body(T) timeout(D) -> Response;`.
 ///
-/// The query, the body and the timeout are optional. A timeout applies to every method of its path.
+/// The query, the body and the timeout are optional.
 macro_rules! declare_routes {
     ($(
         $method:ident $path:literal $name:ident($($parameter:ident),*)
         $(query($query:ty))? $(body($body:ty))? $(timeout($timeout:ident))? -> $response:ident $(<$content:ty>)?;
     )+) => {
-        pub(super) const TIMEOUTS: &[(&str, std::time::Duration)] = &[$($(($path, $timeout),)?)+];
+        pub(super) const TIMEOUTS: &[(&str, &str, std::time::Duration)] =
+            &[$($((stringify!($method), $path, $timeout),)?)+];
     $(
         #[doc = concat!("The route `", $path, "`.")]
         #[allow(non_camel_case_types)]
@@ -170,11 +171,12 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_applies_to_the_paths_that_declare_it() {
-        assert_eq!(declared_timeout(&["v1", "repositories", "vault", "ledger"]), Some(REPOSITORY_TIMEOUT));
-        assert_eq!(declared_timeout(&["v1", "reports", "uptime", "csv"]), Some(REPORT_TIMEOUT));
-        assert_eq!(declared_timeout(&["v1", "repositories"]), None);
-        assert_eq!(declared_timeout(&["v1", "vms", "web1"]), None);
+    fn a_timeout_applies_to_the_routes_that_declare_it() {
+        assert_eq!(declared_timeout("GET", &["v1", "repositories", "vault", "ledger"]), Some(STORAGE_TIMEOUT));
+        assert_eq!(declared_timeout("GET", &["v1", "reports", "uptime", "csv"]), Some(REPORT_TIMEOUT));
+        assert_eq!(declared_timeout("POST", &["v1", "storage"]), Some(STORAGE_TIMEOUT));
+        assert_eq!(declared_timeout("GET", &["v1", "storage"]), None);
+        assert_eq!(declared_timeout("GET", &["v1", "vms", "web1"]), None);
     }
 
     #[test]

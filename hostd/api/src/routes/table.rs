@@ -7,8 +7,8 @@ use statemachine::state::LdapFilters;
 use statemachine::storage::SnapshotSchedule;
 
 use super::{
-    Absent, Envelope, Method, NotJson, OptionalItem, REPORT_TIMEOUT, REPOSITORY_TIMEOUT, Request, Route,
-    declare_response, declare_routes, has_parameters, type_or_absent,
+    Absent, Envelope, Method, NotJson, OptionalItem, REPORT_TIMEOUT, Request, Route, STORAGE_TIMEOUT, declare_response,
+    declare_routes, has_parameters, type_or_absent,
 };
 use crate::action::{HostActions, VmActions};
 use crate::affinity::{AffinityGroupCreate, AffinityGroupPatch, AffinityGroupView};
@@ -123,7 +123,8 @@ declare_routes! {
         body(BackupScheduleBody) -> WriteResponse;
     Delete "/v1/backup-schedules/{schedule}" backup_schedules_remove_schedule(schedule) -> WriteResponse;
     Get "/v1/backup-schedules/{schedule}/expired" backup_schedules_expired_list_expired(schedule)
-        query(RetentionQuery) -> List<BackupView>;
+        query(RetentionQuery)
+        timeout(STORAGE_TIMEOUT) -> List<BackupView>;
     Get "/v1/backup-status" backup_status_status() query(ReadQuery) -> Item<BackupStatus>;
     Get "/v1/backup-summary" backup_summary_show() query(ReadQuery) -> Item<BackupSummary>;
     Get "/v1/backup-tasks" backup_tasks_list_tasks() query(ReadQuery) -> List<BackupTaskView>;
@@ -180,19 +181,22 @@ declare_routes! {
     Get "/v1/disks/{disk}/content" disks_content_download(disk) query(ContentQuery) -> NotJson;
     Put "/v1/disks/{disk}/content" disks_content_upload(disk) -> UploadView;
     Get "/v1/disks/{disk}/encryption" disks_encryption(disk) query(ReadQuery) -> Item<DiskEncryption>;
-    Get "/v1/disks/{disk}/extents" disks_extents(disk) query(ContentQuery) -> DiskExtents;
+    Get "/v1/disks/{disk}/extents" disks_extents(disk) query(ContentQuery)
+        timeout(STORAGE_TIMEOUT) -> DiskExtents;
     Get "/v1/disks/{disk}/frames" disks_frames_download_frames(disk) query(ContentQuery) -> NotJson;
     Put "/v1/disks/{disk}/frames" disks_frames_upload_frames(disk) -> UploadView;
     Post "/v1/disks/{disk}/move" disks_move_relocate(disk) body(DiskMove) -> WriteResponse;
     Post "/v1/disks/{disk}/overwrites" disks_overwrites_begin(disk) body(OverwriteCreate) -> WriteResponse;
     Put "/v1/disks/{disk}/overwrites/{job}" disks_overwrites_write(disk, job) query(OverwriteRange) -> NotJson;
     Put "/v1/disks/{disk}/overwrites/{job}/frames" disks_overwrites_frames_write_frames(disk, job) -> NotJson;
-    Post "/v1/disks/{disk}/paths" disks_paths(disk) -> DiskPaths;
+    Post "/v1/disks/{disk}/paths" disks_paths(disk)
+        timeout(STORAGE_TIMEOUT) -> DiskPaths;
     Get "/v1/disks/{disk}/qcow2" disks_qcow2_download_qcow2(disk) query(Qcow2Query) -> NotJson;
     Get "/v1/disks/{disk}/qcow2-info" disks_qcow2_info(disk) query(Qcow2Query) -> Qcow2Info;
     Post "/v1/disks/{disk}/resize" disks_resize(disk) body(DiskResize) -> WriteResponse;
     Post "/v1/disks/{disk}/sparsify" disks_sparsify(disk) -> WriteResponse;
-    Get "/v1/disks/{disk}/upload-checksum" disks_upload_checksum(disk) query(UploadRange) -> UploadChecksum;
+    Get "/v1/disks/{disk}/upload-checksum" disks_upload_checksum(disk) query(UploadRange)
+        timeout(STORAGE_TIMEOUT) -> UploadChecksum;
     Delete "/v1/disks/{disk}/with-snapshots" disks_with_snapshots_remove_with_snapshots(disk) -> WriteResponse;
     Post "/v1/drain" drain() -> DrainView;
     Get "/v1/drills/{vm}" drills_show(vm) query(ReadQuery) -> Item<DrillStatus>;
@@ -255,7 +259,8 @@ declare_routes! {
     Post "/v1/instance-types/{name}" instance_types_create(name) body(InstanceTypeBody) -> WriteResponse;
     Patch "/v1/instance-types/{name}" instance_types_change(name) body(InstanceTypeBody) -> WriteResponse;
     Delete "/v1/instance-types/{name}" instance_types_remove(name) -> WriteResponse;
-    Post "/v1/iscsi-discoveries" iscsi_discoveries_discover() body(IscsiDiscovery) -> IscsiTargets;
+    Post "/v1/iscsi-discoveries" iscsi_discoveries_discover() body(IscsiDiscovery)
+        timeout(STORAGE_TIMEOUT) -> IscsiTargets;
     Post "/v1/iso-images" iso_images_create_iso() body(DiskCreate) -> WriteResponse;
     Get "/v1/jobs" jobs_list() query(ReadQuery) -> List<JobView>;
     Get "/v1/jobs/{job}" jobs_show(job) query(ReadQuery) -> Item<JobView>;
@@ -299,7 +304,8 @@ declare_routes! {
         query(ReadQuery) -> Item<RequiredGroup>;
     Put "/v1/networks/{network}/required-group" networks_required_group_set(network)
         body(RequiredGroup) -> WriteResponse;
-    Get "/v1/newest-backup" newest_backup() query(NewestBackupQuery) -> List<BackupView>;
+    Get "/v1/newest-backup" newest_backup() query(NewestBackupQuery)
+        timeout(STORAGE_TIMEOUT) -> List<BackupView>;
     Get "/v1/openapi.json" openapi_show() -> NotJson;
     Get "/v1/permissions" permissions_list() -> List<PermissionView>;
     Get "/v1/pools" pools() query(ReadQuery) -> List<PoolView>;
@@ -329,45 +335,45 @@ declare_routes! {
     Get "/v1/repositories" repositories_list() query(ReadQuery) -> List<RepositoryView>;
     Post "/v1/repositories" repositories_add() body(RepositoryAddRequest) -> WriteResponse;
     Patch "/v1/repositories/{repository}" repositories_change(repository) body(RepositoryPatch)
-        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
-    Delete "/v1/repositories/{repository}" repositories_remove(repository) timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+        timeout(STORAGE_TIMEOUT) -> WriteResponse;
+    Delete "/v1/repositories/{repository}" repositories_remove(repository) timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Get "/v1/repositories/{repository}/backups" repositories_backups_list_backups(repository)
-        query(BackupQuery) timeout(REPOSITORY_TIMEOUT) -> List<BackupView>;
+        query(BackupQuery) timeout(STORAGE_TIMEOUT) -> List<BackupView>;
     Get "/v1/repositories/{repository}/backups/{backup}" repositories_backups_show_backup(repository, backup)
-        timeout(REPOSITORY_TIMEOUT) -> Item<BackupDetails>;
+        timeout(STORAGE_TIMEOUT) -> Item<BackupDetails>;
     Patch "/v1/repositories/{repository}/backups/{backup}" repositories_backups_change_backup(repository, backup)
-        body(BackupPatch) timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+        body(BackupPatch) timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Delete "/v1/repositories/{repository}/backups/{backup}" repositories_backups_remove_backup(repository, backup)
-        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+        timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Get "/v1/repositories/{repository}/backups/{backup}/file-content"
         repositories_backups_file_content_download_file(repository, backup) query(BackupFileQuery)
-        timeout(REPOSITORY_TIMEOUT) -> NotJson;
+        timeout(STORAGE_TIMEOUT) -> NotJson;
     Get "/v1/repositories/{repository}/backups/{backup}/files" repositories_backups_files_list_files(repository, backup)
-        query(BackupFileQuery) timeout(REPOSITORY_TIMEOUT) -> BackupDirectory;
+        query(BackupFileQuery) timeout(STORAGE_TIMEOUT) -> BackupDirectory;
     Get "/v1/repositories/{repository}/backups/{backup}/gaps" repositories_backups_gaps_list_gaps(repository, backup)
-        timeout(REPOSITORY_TIMEOUT) -> List<BackupGap>;
+        timeout(STORAGE_TIMEOUT) -> List<BackupGap>;
     Post "/v1/repositories/{repository}/backups/{backup}/restore"
         repositories_backups_restore_restore_backup(repository, backup) body(BackupRestore)
-        timeout(REPOSITORY_TIMEOUT) -> RestoreResponse;
+        timeout(STORAGE_TIMEOUT) -> RestoreResponse;
     Post "/v1/repositories/{repository}/backups/{backup}/salvage"
-        repositories_backups_salvage_salvage_backup(repository, backup) timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+        repositories_backups_salvage_salvage_backup(repository, backup) timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Post "/v1/repositories/{repository}/backups/{backup}/verify"
-        repositories_backups_verify_verify_backup(repository, backup) timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+        repositories_backups_verify_verify_backup(repository, backup) timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Post "/v1/repositories/{repository}/copy" repositories_copy(repository)
-        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
-    Get "/v1/repositories/{repository}/key" repositories_key(repository) timeout(REPOSITORY_TIMEOUT) -> RecoveryKey;
+        timeout(STORAGE_TIMEOUT) -> WriteResponse;
+    Get "/v1/repositories/{repository}/key" repositories_key(repository) timeout(STORAGE_TIMEOUT) -> RecoveryKey;
     Get "/v1/repositories/{repository}/ledger" repositories_ledger_list_ledger(repository)
-        query(LedgerQuery) timeout(REPOSITORY_TIMEOUT) -> List<LedgerEntryView>;
+        query(LedgerQuery) timeout(STORAGE_TIMEOUT) -> List<LedgerEntryView>;
     Post "/v1/repositories/{repository}/prune" repositories_prune(repository)
-        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+        timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Post "/v1/repositories/{repository}/rebuild-ledger" repositories_rebuild_ledger(repository)
-        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+        timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Post "/v1/repositories/{repository}/rotate-key" repositories_rotate_key(repository)
-        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+        timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Put "/v1/repositories/{repository}/settings" repositories_settings_configure(repository)
-        body(RepositorySettings) timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+        body(RepositorySettings) timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Post "/v1/repositories/{repository}/verify" repositories_verify(repository)
-        timeout(REPOSITORY_TIMEOUT) -> WriteResponse;
+        timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Get "/v1/repository-settings" repository_settings_list_settings() query(ReadQuery) -> List<RepositorySettingsView>;
     Get "/v1/role-assignments" role_assignments_list() query(ReadQuery) -> List<RoleAssignment>;
     Post "/v1/role-assignments" role_assignments_grant() body(RoleAssignment) -> WriteResponse;
@@ -429,7 +435,8 @@ declare_routes! {
     Get "/v1/state/digest" state_digest_show() query(DigestQuery) -> StateDigest;
     Get "/v1/status" status() -> Status;
     Get "/v1/storage" storage_list() query(ReadQuery) -> List<DomainView>;
-    Post "/v1/storage" storage_add() body(DomainAdd) -> WriteResponse;
+    Post "/v1/storage" storage_add() body(DomainAdd)
+        timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Get "/v1/storage/{domain}" storage_show(domain) query(ReadQuery) -> Item<DomainView>;
     Patch "/v1/storage/{domain}" storage_change(domain) body(DomainPatch) -> WriteResponse;
     Delete "/v1/storage/{domain}" storage_remove(domain) body(DomainRemove) -> WriteResponse;
@@ -438,17 +445,21 @@ declare_routes! {
     Get "/v1/storage/{domain}/encryption" storage_encryption(domain) query(ReadQuery) -> Item<DomainEncryption>;
     Put "/v1/storage/{domain}/encryption" storage_encryption_set_encryption(domain)
         body(DomainEncryptionSet) -> WriteResponse;
-    Post "/v1/storage/{domain}/export-key" storage_export_key(domain) -> DomainPassphrase;
-    Post "/v1/storage/{domain}/grow" storage_grow(domain) body(DomainGrow) -> WriteResponse;
+    Post "/v1/storage/{domain}/export-key" storage_export_key(domain)
+        timeout(STORAGE_TIMEOUT) -> DomainPassphrase;
+    Post "/v1/storage/{domain}/grow" storage_grow(domain) body(DomainGrow)
+        timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Put "/v1/storage/{domain}/key" storage_key_import_key(domain) body(DomainPassphrase) -> WriteResponse;
-    Post "/v1/storage/{domain}/luns" storage_luns_extend(domain) body(DomainExtend) -> WriteResponse;
+    Post "/v1/storage/{domain}/luns" storage_luns_extend(domain) body(DomainExtend)
+        timeout(STORAGE_TIMEOUT) -> WriteResponse;
     Put "/v1/storage/{domain}/portals" storage_portals_set_portals(domain) body(DomainPortals) -> WriteResponse;
     Get "/v1/storage/{domain}/reservations" storage_reservations(domain) query(ReadQuery) -> Item<DomainReservations>;
     Put "/v1/storage/{domain}/reservations" storage_reservations_set_reservations(domain)
         body(DomainReservationsSet) -> WriteResponse;
     Get "/v1/storage/{domain}/roles" storage_roles_list(domain) query(ReadQuery) -> List<StorageRoleView>;
     Put "/v1/storage/{domain}/roles" storage_roles_set(domain) body(RoleBody) -> WriteResponse;
-    Post "/v1/storage-imports" storage_imports_import() body(DomainImport) -> DomainFound;
+    Post "/v1/storage-imports" storage_imports_import() body(DomainImport)
+        timeout(STORAGE_TIMEOUT) -> DomainFound;
     Get "/v1/storage-roles" storage_roles_all() query(ReadQuery) -> List<StorageRoleView>;
     Get "/v1/tasks" tasks_list() query(ReadQuery) -> List<TaskView>;
     Get "/v1/tasks/{task}" tasks_show(task) query(ReadQuery) -> Item<TaskView>;

@@ -89,7 +89,10 @@ pub(super) fn parse<R: DeserializeOwned>(fetched: FetchResult<'_>) -> Result<R, 
 }
 
 pub(super) fn encode<R, Q>(request: Request<R, Q>) -> Result<EncodedRequest, ClientError> {
-    request.encode().map_err(ClientError::InvalidRequest)
+    let mut encoded = request.encode().map_err(ClientError::InvalidRequest)?;
+    let declared = routes::declared_timeout(http_method(encoded.method).as_str(), &encoded.segments());
+    encoded.timeout = encoded.timeout.or(declared);
+    Ok(encoded)
 }
 
 /// The flag is in the body, so a host that does not support it rejects the write instead of executing it.
@@ -112,20 +115,24 @@ impl Endpoint {
 
     /// For an upload, whose caller sets the body.
     pub(super) fn build_without_body(&self, request: &EncodedRequest) -> RequestBuilder {
-        let method = match request.method {
-            routes::Method::Get => Method::GET,
-            routes::Method::Post => Method::POST,
-            routes::Method::Put => Method::PUT,
-            routes::Method::Patch => Method::PATCH,
-            routes::Method::Delete => Method::DELETE,
-        };
+        let method = http_method(request.method);
         let builder = self.request(method, &request.segments()).query(&request.query);
         request.timeout.into_iter().fold(builder, RequestBuilder::timeout)
     }
 }
 
+fn http_method(method: routes::Method) -> Method {
+    match method {
+        routes::Method::Get => Method::GET,
+        routes::Method::Post => Method::POST,
+        routes::Method::Put => Method::PUT,
+        routes::Method::Patch => Method::PATCH,
+        routes::Method::Delete => Method::DELETE,
+    }
+}
+
 fn request_timeout(request: &EncodedRequest) -> std::time::Duration {
-    request.timeout.or_else(|| routes::declared_timeout(&request.segments())).unwrap_or(REQUEST_TIMEOUT)
+    request.timeout.unwrap_or(REQUEST_TIMEOUT)
 }
 
 #[cfg(test)]

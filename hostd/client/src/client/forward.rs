@@ -64,7 +64,7 @@ impl Forwarder {
         let (first_index, count) = (self.current_index.load(Ordering::Relaxed), self.endpoints.len());
         let default_timeout = if request.is_retryable() { HEADERS_TIMEOUT } else { NON_RETRYABLE_TIMEOUT };
         let segments: Vec<&str> = request.path.split('/').skip(1).collect();
-        let request_timeout = routes::declared_timeout(&segments).unwrap_or(default_timeout);
+        let request_timeout = routes::declared_timeout(request.method.as_str(), &segments).unwrap_or(default_timeout);
         let mut last_error = ClientError::NoServer;
         for endpoint_index in (first_index..first_index + count).map(|offset| offset % count) {
             let endpoint = &self.endpoints[endpoint_index];

@@ -1,7 +1,6 @@
 //! Storage requests that need special handling: file transfers, and requests that take minutes.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
@@ -18,26 +17,21 @@ use reqwest::{Body, header};
 use super::call::{encode, parse, with_dry_run};
 use super::{Client, ClientError};
 
-/// Long enough for a host to mount, to log in, to watch oVirt's leases, or to map a large disk.
-pub const STORAGE_TIMEOUT: Duration = Duration::from_secs(1800);
-
 impl Client {
     /// Imports a domain. In a dry run, only returns the domain's contents.
     pub async fn domain_import(&self, import: &DomainImport) -> Result<DomainFound, ClientError> {
-        let request =
-            with_dry_run(encode(routes::storage_imports_import(import).timeout(STORAGE_TIMEOUT))?, self.dry_run);
+        let request = with_dry_run(encode(routes::storage_imports_import(import))?, self.dry_run);
         parse(self.fetch_once(&|it| it.build(&request)).await)
     }
 
     /// Reads all labels of a repository, which takes minutes on a host that has not cached them.
     pub async fn backups(&self, repository: &str, query: &BackupQuery) -> Result<List<BackupView>, ClientError> {
-        self.call_once(routes::repositories_backups_list_backups(repository).query(query).timeout(STORAGE_TIMEOUT))
-            .await
+        self.call_once(routes::repositories_backups_list_backups(repository).query(query)).await
     }
 
     /// The backup with the last state of a VM, if it has any. May take as long as [`Self::backups`].
     pub async fn newest_backup(&self, query: &NewestBackupQuery) -> Result<List<BackupView>, ClientError> {
-        self.call_once(routes::newest_backup().query(query).timeout(STORAGE_TIMEOUT)).await
+        self.call_once(routes::newest_backup().query(query)).await
     }
 
     pub async fn backup_files(
@@ -46,10 +40,7 @@ impl Client {
         backup: &str,
         query: &BackupFileQuery,
     ) -> Result<BackupDirectory, ClientError> {
-        self.call_once(
-            routes::repositories_backups_files_list_files(repository, backup).query(query).timeout(STORAGE_TIMEOUT),
-        )
-        .await
+        self.call_once(routes::repositories_backups_files_list_files(repository, backup).query(query)).await
     }
 
     /// The size of a guest's file in a backup, whether it is the tar archive of a directory, and its content.
@@ -60,7 +51,7 @@ impl Client {
         query: &BackupFileQuery,
     ) -> Result<(u64, bool, impl Stream<Item = Result<Bytes, ClientError>>), ClientError> {
         let request = routes::repositories_backups_file_content_download_file(repository, backup);
-        let request = encode(request.query(query).timeout(STORAGE_TIMEOUT))?;
+        let request = encode(request.query(query))?;
         let (endpoint, response) = self.send(&|it| it.build(&request)).await?;
         let is_archive = response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == TAR);
         let bytes = response.content_length().unwrap_or(0);
@@ -88,7 +79,7 @@ impl Client {
     }
 
     pub async fn upload_checksum(&self, disk: &str, range: UploadRange) -> Result<UploadChecksum, ClientError> {
-        self.call_once(routes::disks_upload_checksum(disk).query(&range).timeout(STORAGE_TIMEOUT)).await
+        self.call_once(routes::disks_upload_checksum(disk).query(&range)).await
     }
 
     /// Writes ascending frames to the overwrite `job`. They are durable when this returns.
@@ -96,7 +87,7 @@ impl Client {
         let parts: Vec<_> = frames.iter().cloned().flat_map(Frame::encode).collect();
         let body = || Body::wrap_stream(futures::stream::iter(parts.clone().into_iter().map(Ok::<_, std::io::Error>)));
         let request = encode(routes::disks_overwrites_frames_write_frames(disk, &job.to_string()))?;
-        self.send(&|it| it.build_without_body(&request).body(body()).timeout(STORAGE_TIMEOUT)).await.map(drop)
+        self.send(&|it| it.build_without_body(&request).body(body()).timeout(routes::STORAGE_TIMEOUT)).await.map(drop)
     }
 
     /// The SHA-256 of at most [`RangeList::MAX_RANGES`] ascending ranges, as a host reads them from the storage.
@@ -121,7 +112,7 @@ impl Client {
     }
 
     pub async fn extents(&self, disk: &str, query: &ContentQuery) -> Result<DiskExtents, ClientError> {
-        self.call_once(routes::disks_extents(disk).query(query).timeout(STORAGE_TIMEOUT)).await
+        self.call_once(routes::disks_extents(disk).query(query)).await
     }
 
     /// A range of the content that `etag` stands for.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use backup_protocol::{Operation, Request, Response};
 use statemachine::backup::{Drill, DrillCheck};
-use statemachine::command::{BackupCommand, Command, DrillReport};
+use statemachine::command::{BackupCommand, Command, DrillReport, SavedVm};
 use statemachine::reasons;
 use statemachine::{Fold, Seq, State, VmId};
 use storage::backup_worker::{self, Supervisor, WorkerError};
@@ -106,7 +106,7 @@ impl DrillStep<'_> {
             Ok(Response::Manifest { manifest, .. }) => {
                 let is_encrypted = manifest.definition[backup_protocol::ENCRYPTED_KEY] == true;
                 let saved = serde_json::from_value(manifest.definition).map_err(|error| error.to_string());
-                saved.map(|saved| (DrillReport::Definition(saved), is_encrypted))
+                saved.map(|saved| (self.definition_report(saved), is_encrypted))
             }
             Ok(_) => Err("the backup worker's response does not fit the request".to_owned()),
             Err(WorkerError::Stopped(error)) => return Err(error),
@@ -114,6 +114,15 @@ impl DrillStep<'_> {
         };
         let unreadable_error = |why: String| Error::Rejected(reasons::backup_unreadable(&repository, &why));
         definition.map_err(unreadable_error)
+    }
+
+    /// During an upgrade, the site cannot store the disk settings that a backup of a newer site has.
+    fn definition_report(&self, mut saved: Box<SavedVm>) -> DrillReport {
+        let level = self.storage.log.fold().state.feature_level();
+        for disk in saved.disks.values_mut() {
+            disk.reset_settings_above(level);
+        }
+        DrillReport::Definition(saved)
     }
 
     fn check_guest(&self, guest: VmId) -> Result<DrillReport> {

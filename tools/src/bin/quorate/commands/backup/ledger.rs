@@ -7,7 +7,6 @@ use hostd_api::backup::{
 use hostd_api::read::{Item, List};
 use hostd_api::routes;
 use hostd_client::client::ClientError;
-use hostd_client::client::storage::STORAGE_TIMEOUT;
 use serde::Serialize;
 use statemachine::Seq;
 use statemachine::backup::BackupRetention;
@@ -22,10 +21,7 @@ use crate::output::{self, Show, Table, format_local_time, or_dash, pluralize, ye
 const SHORT_SITE_ID_CHARS: usize = 8;
 
 async fn read(context: &Context, repository: &str, query: &LedgerQuery) -> Result<List<LedgerEntryView>, ClientError> {
-    context
-        .client
-        .call_once(routes::repositories_ledger_list_ledger(repository).query(query).timeout(STORAGE_TIMEOUT))
-        .await
+    context.client.call_once(routes::repositories_ledger_list_ledger(repository).query(query)).await
 }
 
 /// By time. A repository that fails does not hide the backups in the others, so its error is returned separately.
@@ -174,10 +170,8 @@ pub(crate) async fn preview(context: &Context, schedule: &str, keep: Option<Back
         monthly: Some(it.monthly),
         yearly: Some(it.yearly),
     });
-    let expired = context
-        .client
-        .call_once(routes::backup_schedules_expired_list_expired(schedule).query(&query).timeout(STORAGE_TIMEOUT))
-        .await?;
+    let expired =
+        context.client.call_once(routes::backup_schedules_expired_list_expired(schedule).query(&query)).await?;
     output::show(context.format, &expired)?;
     let count = output::pluralize(expired.items.len() as u64, "backup");
     output::advise(context.format, &format!("the retention would remove {count}; nothing was changed"));

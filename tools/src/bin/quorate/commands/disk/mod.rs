@@ -112,8 +112,7 @@ pub(crate) async fn run(context: &Context, command: DiskCommand) -> Result<(), F
             &format!("disk {disk} updated"),
         ),
         DiskCommand::Paths { disk } => {
-            let timeout = hostd_client::client::storage::STORAGE_TIMEOUT;
-            let disk_paths = client.call_read_only(routes::disks_paths(&disk).timeout(timeout)).await?;
+            let disk_paths = client.call_read_only(routes::disks_paths(&disk)).await?;
             output::print_result(context.format, &disk_paths, &disk_paths.paths.join("\n"))
         }
         DiskCommand::Delete { disk } => {

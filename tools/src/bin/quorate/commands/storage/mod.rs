@@ -13,7 +13,6 @@ use hostd_api::storage::{
 };
 use hostd_api::write::WriteResponse;
 use hostd_client::client::ClientError;
-use hostd_client::client::storage::STORAGE_TIMEOUT;
 use statemachine::storage::{CephAccess, DomainPhase, DomainPlace, DomainStatus, Iscsi};
 
 use self::args::{DomainArgs, StorageCommand};
@@ -45,7 +44,7 @@ pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<()
             let body = build_add_request(context, *args).await?;
             print_success(
                 context,
-                &client.call_once(routes::storage_add(&body).timeout(STORAGE_TIMEOUT)).await?,
+                &client.call_once(routes::storage_add(&body)).await?,
                 &format!("storage domain {} is active", body.name),
             )
         }
@@ -53,21 +52,16 @@ pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<()
             import(context, DomainImport { domain: build_add_request(context, *domain).await?, force }).await
         }
         StorageCommand::Discover { portal } => {
-            let result = client
-                .call_read_only(routes::iscsi_discoveries_discover(&IscsiDiscovery { portal }).timeout(STORAGE_TIMEOUT))
-                .await?;
+            let result = client.call_read_only(routes::iscsi_discoveries_discover(&IscsiDiscovery { portal })).await?;
             let lines: Vec<_> = result.targets.iter().map(|target| target.escape_debug().to_string()).collect();
             output::print_result(context.format, &result, &lines.join("\n"))
         }
         StorageCommand::Extend { domain, lun } => {
-            let response = client
-                .call_once(routes::storage_luns_extend(&domain, &DomainExtend { luns: lun }).timeout(STORAGE_TIMEOUT))
-                .await?;
+            let response = client.call_once(routes::storage_luns_extend(&domain, &DomainExtend { luns: lun })).await?;
             print_success(context, &response, &format!("storage domain {domain} extended"))
         }
         StorageCommand::Grow { domain } => {
-            let response =
-                client.call_once(routes::storage_grow(&domain, &DomainGrow {}).timeout(STORAGE_TIMEOUT)).await?;
+            let response = client.call_once(routes::storage_grow(&domain, &DomainGrow {})).await?;
             print_success(context, &response, &format!("storage domain {domain} has grown"))
         }
         StorageCommand::SetPortals { domain, portals } => {
@@ -86,7 +80,7 @@ pub(crate) async fn run(context: &Context, command: StorageCommand) -> Result<()
             output::show(context.format, &fetch_encryption(context, &domain).await?)
         }
         StorageCommand::ExportKey { domain } => {
-            let result = client.call_once(routes::storage_export_key(&domain).timeout(STORAGE_TIMEOUT)).await?;
+            let result = client.call_once(routes::storage_export_key(&domain)).await?;
             output::print_result(context.format, &result, result.key.expose())
         }
         StorageCommand::ImportKey { domain, key_file } => {

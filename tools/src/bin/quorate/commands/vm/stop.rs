@@ -92,6 +92,7 @@ async fn request_shutdown(
     let Some(host) = client.call(routes::vms_show(vm)).await?.item.host_name else {
         return Ok(client.call(request).await?);
     };
+    // The members of a project cannot read hosts.
     let level = client.call(routes::hosts_show(&host)).await.ok().map(|host| host.item.feature_level);
     if level.is_some_and(|level| level < ShutdownOptions::FEATURE_LEVEL) {
         return Err(Failure::Local(format!(
@@ -100,15 +101,16 @@ async fn request_shutdown(
         )));
     }
     let response = client.call(request).await?;
-    // The members of a project cannot read hosts, and learn only from the result that the timeout was ignored.
-    if level.is_none()
-        && let Ok(Item { item: view, .. }) = client.call(routes::vms_show(vm).min_seq(response.seq)).await
+    if let Ok(Item { item: view, .. }) = client.call(routes::vms_show(vm).min_seq(response.seq)).await
         && (view.rebooting || view.status == VmStatus::PoweringDown)
         && view.shutdown_timeout_s.is_none()
     {
+        let consequence = match level {
+            Some(ShutdownOptions::FEATURE_LEVEL..) => "it limits only the wait of this command".to_owned(),
+            _ => format!("host {host} may cut the power of VM {vm} after 60 s"),
+        };
         output::warn(&format!(
-            "warning: the site ignores --timeout until all its hosts are upgraded, so host {host} may cut the power of \
-             VM {vm} after 60 s"
+            "warning: the site ignores --timeout until all its hosts are upgraded, so {consequence}"
         ));
     }
     Ok(response)
