@@ -172,7 +172,7 @@ fn two_hosts_never_have_the_address_although_they_freeze_and_lag() {
     let period = (proptest::array::uniform3(any::<[bool; 3]>()), proptest::collection::vec(0..40_u8, 1..14));
     let periods = proptest::collection::vec(period, 12);
     let mut runner = TestRunner::new(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() });
-    let (mut takeovers, mut caught) = (0, 0);
+    let mut takeovers = 0;
     for _ in 0..100 {
         let periods = periods.new_tree(&mut runner).unwrap().current();
         let seconds = periods.into_iter().enumerate().flat_map(|(number, (hosts, changes))| {
@@ -183,7 +183,22 @@ fn two_hosts_never_have_the_address_although_they_freeze_and_lag() {
         let (overlaps, count) = simulate(Cluster::with_lan(), &seconds, 0);
         assert!(!overlaps, "{seconds:?}");
         takeovers += count;
-        caught += u32::from(caught == 0 && simulate(Cluster::with_lan(), &seconds, 4).0);
     }
-    assert!(takeovers > 100 && caught > 0, "{takeovers} takeovers; a shorter delay was caught {caught} times");
+    assert!(takeovers > 100, "{takeovers} takeovers");
+}
+
+#[test]
+fn a_shorter_takeover_delay_would_overlap_with_a_frozen_holder() {
+    let (set_address, no_change) = (11, 39);
+    let overlaps = |frozen: u8, haste| {
+        let healthy = [[true; 3]; 3];
+        let hosts = [0, 1, 2].map(|index| [index != frozen; 3]);
+        let mut seconds = vec![Second { change: set_address, hosts: healthy }];
+        seconds.extend(vec![Second { change: no_change, hosts: healthy }; 12]);
+        seconds.push(Second { change: frozen, hosts });
+        seconds.extend(vec![Second { change: no_change, hosts }; 12]);
+        simulate(Cluster::with_lan(), &seconds, haste).0
+    };
+    assert!((0..3).all(|frozen| !overlaps(frozen, 0)));
+    assert!((0..3).any(|frozen| overlaps(frozen, 4)));
 }

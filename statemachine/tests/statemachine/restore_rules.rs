@@ -133,9 +133,16 @@ fn the_original_of_a_restored_disk_returns_as_a_detached_disk_with_its_snapshots
 #[test]
 fn the_original_of_a_restored_disk_returns_with_its_settings() {
     let mut site = site_with_san();
-    let (id, settings) = (root(&site, "mail"), vec![DiskSetting::DeleteProtected(true)]);
-    site.set_up(StorageCommand::DiskSettingsChange { disk: id, name: None, wipe: None, settings }.into());
-    let items = lose_san_and_restore_mail(&mut site);
+    let id = root(&site, "mail");
+    let protect = |is_protected| {
+        let settings = vec![DiskSetting::DeleteProtected(is_protected)];
+        StorageCommand::DiskSettingsChange { disk: id, name: None, wipe: None, settings }.into()
+    };
+    site.set_up(protect(true));
+    let items = records_of_san(&site);
+    // The lost domain cannot be deleted with a protected disk, and its metadata misses this change.
+    site.set_up(protect(false));
+    lose_san_and_restore_mail(&mut site);
     import_san(&mut site, items).unwrap();
     let (state, returned) = (site.state(), disk(&site, "mail-root-2"));
     // The backup has no settings.
