@@ -696,7 +696,7 @@ pub type TemplateId = String;
 enumeration! {
     VerifyScope: External;
     All = "all",
-    /// One of `super::Repository::SLICES`.
+    /// One of `super::Repository::VERIFY_SLICES`.
     Slice(u32) = "slice",
 }
 object! {

@@ -102,7 +102,7 @@ object! {
 object! {
     /// The settings of a disk.
     DiskSettings;
-    /// A note of at most 1024 bytes, which copies inherit and all who see the disk can read; an empty text removes it
+    /// A note of at most 8192 bytes, which copies inherit and all who see the disk can read; an empty text removes it
     comment: optional String,
     /// Reject the deletion of the disk, and of a VM or template that would delete it
     delete_protected: optional bool,
@@ -110,7 +110,7 @@ object! {
 object! {
     /// The settings to change. Omitted ones keep their value.
     DiskSettingsPatch new();
-    /// A note of at most 1024 bytes, which copies inherit and all who see the disk can read; an empty text removes it
+    /// A note of at most 8192 bytes, which copies inherit and all who see the disk can read; an empty text removes it
     comment: optional_nullable String,
     /// Reject the deletion of the disk, and of a VM or template that would delete it
     delete_protected: optional_nullable bool,

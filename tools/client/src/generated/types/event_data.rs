@@ -661,7 +661,7 @@ enumeration! {
     DiskSetting: External;
     /// Reject the deletion of the disk, and of a VM or template that would delete it
     DeleteProtected(bool) = "delete_protected",
-    /// A note of at most 1024 bytes, which copies inherit and all who see the disk can read; an empty text removes it
+    /// A note of at most 8192 bytes, which copies inherit and all who see the disk can read; an empty text removes it
     Comment(String) = "comment",
 }
 object! {

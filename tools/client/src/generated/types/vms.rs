@@ -703,7 +703,7 @@ object! {
     ip: optional_nullable String,
     /// The guest sees no link, and no frame passes. Omitted from JSON if false.
     link_down: optional bool,
-    /// The MAC address. `None`: derived by `Nic::mac_of`.
+    /// The MAC address. `None`: derived by `Nic::effective_mac`.
     mac: optional_nullable String,
     /// The NIC receives a copy of its network's frames on its host, in place of its own traffic. Omitted from JSON if
     /// false.
