@@ -120,7 +120,8 @@ impl StatusDurationTracker {
         durations_by_id.entry(id).or_insert(initial).set_class(class, now_ms);
     }
 
-    /// Advances to `until_ms`, during which `state` did not change. Skips the minutes that ended before `minutes_from_ms`.
+    /// Advances to `until_ms`, during which `state` did not change. Skips the minutes that ended before
+    /// `minutes_from_ms`.
     pub fn advance_to(&mut self, until_ms: i64, minutes_from_ms: i64, state: &State) -> CompletedPeriods {
         let mut completed = CompletedPeriods::default();
         if self.now_ms == 0 {

@@ -1,7 +1,7 @@
 //! Builds the cloud-init seed from a VM's cloud-init settings ([`FirstBoot`]).
 //!
-//! [`normalize`] normalizes user input. [`seed_image`] repeats the validation of the settings, so stored settings always
-//! produce a seed. [`unattend_file`] is the equivalent for Windows.
+//! [`normalize`] normalizes user input. [`seed_image`] repeats the validation of the settings, so stored settings
+//! always produce a seed. [`unattend_file`] is the equivalent for Windows.
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -1,8 +1,8 @@
 //! Simulates a host failure or maintenance. The resulting commands are decided on a copy of the state, by the real
 //! rules and scheduler, with no effect on the site.
 //!
-//! [`PlacementSimulation::next_command`] returns the commands one at a time, so that the caller can run preflight checks before each
-//! placement, as the leader would.
+//! [`PlacementSimulation::next_command`] returns the commands one at a time, so that the caller can run preflight
+//! checks before each placement, as the leader would.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -244,7 +244,7 @@ impl AgentClient {
         part.len()
     }
 
-    /// Becomes readable when the result of [`read`](Self::read) or [`free_bytes`](Self::room) may have changed.
+    /// Becomes readable when the result of [`read`](Self::read) or [`free_bytes`](Self::free_bytes) may have changed.
     pub fn notifier(&self) -> &EventNotifier {
         &self.connection.notifier
     }

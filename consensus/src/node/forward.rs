@@ -1,10 +1,10 @@
 //! Forwards commands from a follower to the leader. Waiting commands share one message, matching the leader's group
 //! commit.
 //!
-//! Each leader has a queue, called a lane. A caller that finds fewer than [`MAX_SENDERS_PER_QUEUE`] messages in flight starts a
-//! sender; other commands go with the next message. So a single command is sent immediately, and under load a message
-//! carries the commands that arrived while earlier ones were committed. An unresponsive leader blocks only its own
-//! lane.
+//! Each leader has a queue, called a lane. A caller that finds fewer than [`MAX_SENDERS_PER_QUEUE`] messages in flight
+//! starts a sender; other commands go with the next message. So a single command is sent immediately, and under load a
+//! message carries the commands that arrived while earlier ones were committed. An unresponsive leader blocks only its
+//! own lane.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -14,7 +14,7 @@ const AGGREGATED_UNTIL_SQL: &str = "(SELECT COALESCE(MAX(at_ms) + 3600000, 0) FR
 /// The start of the first hour that has not expired. Usage before it comes from the days.
 const FIRST_HOUR_SQL: &str = "(SELECT COALESCE(MIN(at_ms), 9223372036854775807) FROM host_hour WHERE ms > 0)";
 
-/// The SQL table `usage_subquery`: the usage of one kind of entity from `$1` to `$2`, in days, hours and minutes that do not
+/// The SQL table `measured`: the usage of one kind of entity from `$1` to `$2`, in days, hours and minutes that do not
 /// overlap. A row in which a VM changed its project counts for both projects.
 pub(crate) fn usage_subquery(kind: &str, columns: &str, scope: &ReportScope) -> String {
     usage_subquery_with(kind, columns, columns, scope)

@@ -89,7 +89,8 @@ impl Repository {
         Self { cache: self.cache.as_ref().map(Cache::fresh), ..self.clone() }
     }
 
-    /// A view of all the repository's files, which the caller may narrow before passing it to [`Self::open_with_backend`].
+    /// A view of all the repository's files, which the caller may narrow before passing it to
+    /// [`Self::open_with_backend`].
     pub(crate) fn backend(&self) -> Backend {
         let backend = Backend::new(self.store.clone(), self.cache.clone());
         backend.with_file(FileType::Config, Id::default(), self.config.clone())

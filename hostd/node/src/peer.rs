@@ -239,8 +239,8 @@ impl PeerClients {
         response.upgrade().await.map_err(to_problem)
     }
 
-    /// Like [`PeerClients::open_upgraded`], over the subnet of a role. If that fails, it uses the management network, and
-    /// also returns the cause: an evacuation must not depend on a second network.
+    /// Like [`PeerClients::open_upgraded`], over the subnet of a role. If that fails, it uses the management network,
+    /// and also returns the cause: an evacuation must not depend on a second network.
     pub async fn open_upgraded_via_role(
         &self,
         role: NetworkRole,

@@ -322,7 +322,7 @@ impl PathIdentityCheck {
         let matches_label =
             |path: &BlockDevice| Some(lvm::read_label(&path.node()).ok()?.is_some_and(|label| label.id == id));
         let label_matches: Vec<_> = paths.iter().map(matches_label).collect();
-        // If no path has the label, the name leads to another LUN altogether, which `Store::probe_repository_exists` reports.
+        // If no path has the label, the name leads to another LUN altogether, which `Store::probe` reports.
         if let Some(index) =
             label_matches.iter().position(|it| *it == Some(false)).filter(|_| label_matches.contains(&Some(true)))
         {

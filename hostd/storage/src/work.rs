@@ -90,7 +90,8 @@ impl JobExecutor<'_> {
         SpaceReserve::measure(self.volumes, &self.permit.state(), domain)
     }
 
-    /// Like [`JobExecutor::progress_callback`], for work that adds data to the volume `id`: it stops before a file domain's reserve is used up.
+    /// Like [`JobExecutor::progress_callback`], for work that adds data to the volume `id`: it stops before a file
+    /// domain's reserve is used up.
     ///
     /// The work needs at most `bound` bytes. `measure` is slower and more exact, and runs only if `bound` does not fit.
     fn space_checked_progress(

@@ -64,7 +64,8 @@ fn write_sample(corpus: &Path, number: usize, sample: &[u8]) {
     std::fs::write(&path, sample).unwrap_or_else(|error| panic!("cannot write {}: {error}", path.display()));
 }
 
-/// Like [`write_samples`], but fails for a sample that the parser no longer accepts, which would cost coverage unnoticed.
+/// Like [`write_samples`], but fails for a sample that the parser no longer accepts, which would cost coverage
+/// unnoticed.
 pub fn write_accepted_samples(samples: &[impl AsRef<[u8]>], is_accepted: fn(&[u8]) -> bool) {
     let samples: Vec<_> = samples.iter().map(|sample| sample.as_ref().to_vec()).collect();
     write_samples(&samples);

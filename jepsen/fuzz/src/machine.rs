@@ -1,5 +1,5 @@
-//! The PCI hierarchy of a small machine, with [`MockVirtioDevice`] devices in slots 0 and 1 and at a fixed address. Slots 2 and
-//! 23 are empty.
+//! The PCI hierarchy of a small machine, with [`MockVirtioDevice`] devices in slots 0 and 1 and at a fixed address.
+//! Slots 2 and 23 are empty.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

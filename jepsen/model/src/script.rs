@@ -22,7 +22,7 @@ pub(crate) enum Step {
     Run { user: String, kind: String, seed: u64 },
     /// `round`: one round of background work, which leaves jobs and migrations unfinished.
     BackgroundRound,
-    /// `run_until_idle`: a minute passes, and all background work ends.
+    /// `settle`: a minute passes, and all background work ends.
     RunUntilIdle,
 }
 

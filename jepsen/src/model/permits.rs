@@ -1,8 +1,8 @@
 //! Model of permits, leases and fencing (docs/design/permits.md): one guest, two hosts, two leaders and a fence device.
 //!
-//! The guest runs on [`SOURCE_HOST`], where any fault can occur; [`OTHER_HOST`] can only become unreachable. Lease evidence
-//! waits for three ticks: two for the lease, and one for disk I/O to drain or the watchdog to fire. All other actions
-//! happen in any order between two ticks, or never.
+//! The guest runs on [`SOURCE_HOST`], where any fault can occur; [`OTHER_HOST`] can only become unreachable. Lease
+//! evidence waits for three ticks: two for the lease, and one for disk I/O to drain or the watchdog to fire. All other
+//! actions happen in any order between two ticks, or never.
 
 use stateright::{Model, Property};
 

@@ -161,8 +161,8 @@ impl PowerControl for SimulatedPowerControl {
 }
 
 /// Stands in for `hostd_node::power::checks`: the leader records the status of each device, and which devices stop
-/// responding. A device in [`FenceDeviceBehavior::FalseSuccess`] passes and fails only later, which leaves the lease as the
-/// last defence.
+/// responding. A device in [`FenceDeviceBehavior::FalseSuccess`] passes and fails only later, which leaves the lease as
+/// the last defence.
 pub async fn verify_devices(cluster: Arc<dyn Cluster>, bmcs: FenceDevices) {
     let (local_host, mut folds) = (cluster.host(), cluster.watch_fold());
     while folds.changed().await.is_ok() {

@@ -1,5 +1,5 @@
-//! The agent's files and processes in a simulation: [`GuestDriver`] over a [`Machine`]. hostd's own agent loop, plan, reports
-//! and lease run above it unchanged.
+//! The agent's files and processes in a simulation: [`GuestDriver`] over a [`Machine`]. hostd's own agent loop, plan,
+//! reports and lease run above it unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future;

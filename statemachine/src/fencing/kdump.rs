@@ -53,7 +53,7 @@ pub fn delaying_device<'a>(state: &'a State, host: HostId, request: &PowerOperat
     device(state, host).filter(|_| is_first_power_off && request.outcome.is_none())
 }
 
-/// A clause for [`super::delay_note`]: the delay that a power-off would have, or has now.
+/// A clause for [`super::failover_summary`]: the delay that a power-off would have, or has now.
 pub(super) fn delay_note(state: &State, host: HostId) -> String {
     let kdump_device = match state.power_orders.get(&host) {
         Some(request) => delaying_device(state, host, request),

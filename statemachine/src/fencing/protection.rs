@@ -289,7 +289,8 @@ impl<'a> HaProtection<'a> {
     }
 }
 
-/// The start of the alarm for [`super::hosts_with_active_watchdog`]. `quorate site fencing disarm` waits until that alarm is gone.
+/// The start of the alarm for [`super::hosts_with_active_watchdog`]. `quorate site fencing disarm` waits until that
+/// alarm is gone.
 pub const WATCHDOG_ALARM_PREFIX: &str = "fencing is disarmed, but the watchdog can still reset";
 
 /// What a site with this single voter cannot survive, and the next step.

@@ -494,7 +494,7 @@ impl State {
         (Verdict::Allowed, reasons::traffic_through_nat(&name, &nat_address))
     }
 
-    /// Why the `outbound_verdict` chain of a network or a floating address rejects the connection, in the order of its rules.
+    /// Why the `outbound` chain of a network or a floating address rejects the connection, in the order of its rules.
     fn denial_reason(
         &self,
         (name, network): (&str, &Network),

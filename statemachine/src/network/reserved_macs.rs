@@ -51,8 +51,8 @@ pub(crate) fn is_forbidden_mac(mac: MacAddr) -> bool {
     exclusive_ranges().any(|range| (range.first..=range.last).contains(&mac))
 }
 
-/// The address to store in a new NIC whose derived address is forbidden; `None` for all other NICs. [`Nic::effective_mac`]
-/// cannot skip such addresses itself, because existing NICs on bridges have them.
+/// The address to store in a new NIC whose derived address is forbidden; `None` for all other NICs.
+/// [`Nic::effective_mac`] cannot skip such addresses itself, because existing NICs on bridges have them.
 pub(crate) fn substitute_mac(vm: VmId, nic_id: &str) -> Option<MacAddr> {
     let derived = Nic::new(nic_id, "").effective_mac(vm);
     // No reserved range starts with 0a, which is also locally administered and unicast.

@@ -1,7 +1,8 @@
 //! Powers idle hosts off and on under the `power_saving` policy (ADR 94).
 //!
-//! [`pending_commands`] plans the leader's commands. `demand` computes whether a cluster needs a host that is off, and `idle`
-//! whether a host may be powered off, which requires that no demand for it would follow. So the two never alternate.
+//! [`pending_commands`] plans the leader's commands. `demand` computes whether a cluster needs a host that is off, and
+//! `idle` whether a host may be powered off, which requires that no demand for it would follow. So the two never
+//! alternate.
 
 mod demand;
 mod idle;

@@ -1,7 +1,7 @@
 //! Which object refers to which, and what deleting or moving one of them does (ADR 64). Start at `table.rs`.
 //!
-//! `decide/references.rs` enforces the table, [`crate::invariants`] verifies it, and [`dangling_references`] lists the references
-//! whose target is missing.
+//! `decide/references.rs` enforces the table, [`crate::invariants`] verifies it, and [`dangling_references`] lists the
+//! references whose target is missing.
 
 mod objects;
 mod table;

@@ -45,8 +45,8 @@ pub struct SettingInfo {
 /// ```
 ///
 /// A row's position is its tag, so new rows go last, and a released row keeps its type. The type's default must be the
-/// behavior without the setting. `by` is a [`EditableBy`]. For each [`Derivation`], a row has `keep` or `reset`. `check`
-/// is optional.
+/// behavior without the setting. `by` is an [`EditableBy`]. For each [`Derivation`], a row has `keep` or `reset`.
+/// `check` is optional.
 macro_rules! settings {
     (@is_kept keep) => { true };
     (@is_kept reset) => { false };

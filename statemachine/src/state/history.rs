@@ -4,7 +4,8 @@
 use super::{Site, State};
 use crate::ids::{self, Seq, SiteId};
 
-/// From this level on, recoveries are listed in [`State::timelines`]. Cursors issued after an earlier recovery stay valid.
+/// From this level on, recoveries are listed in [`State::timelines`]. Cursors issued after an earlier recovery stay
+/// valid.
 pub(crate) const FEATURE_LEVEL: u32 = 12;
 
 impl Site {

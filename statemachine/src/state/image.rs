@@ -54,7 +54,8 @@ macro_rules! maps {
             /// `None` until the first batch.
             pub site: Option<Site>,
             $($(#[$doc])* pub $field: DigestMap<$key, $value>,)*
-            /// Insertion order of `idempotency_cache`, so that it can be bounded. An index: neither digested nor stored.
+            /// Insertion order of `idempotency_cache`, so that it can be bounded. An index: neither digested nor
+            /// stored.
             pub idempotency_order: OrdMap<Seq, IdempotencyCacheKey>,
             /// The volumes that running guests may have open. Also an index.
             pub open_volumes: OpenVolumes,

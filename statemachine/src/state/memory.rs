@@ -30,8 +30,9 @@ impl ExplicitGuarantees {
         ExplicitGuarantees { memory_mib, guaranteed_mib: guaranteed.min(memory_mib) }
     }
 
-    /// The guaranteed memory of guests with `allocated_mib` in total, in MiB times the overcommit percentage. In this unit
-    /// default guarantees add up without rounding, so that they never reject a guest that the overcommit limit admits.
+    /// The guaranteed memory of guests with `allocated_mib` in total, in MiB times the overcommit percentage. In this
+    /// unit default guarantees add up without rounding, so that they never reject a guest that the overcommit limit
+    /// admits.
     pub(crate) fn scaled_total(self, allocated_mib: u64, policy: &SchedulingPolicy) -> u64 {
         let implicit_guarantee = allocated_mib.saturating_sub(self.memory_mib).saturating_mul(100);
         self.guaranteed_mib.saturating_mul(policy.memory_overcommit_percent.into()).saturating_add(implicit_guarantee)

@@ -439,8 +439,8 @@ fn work_for_one_migration(hosts: u16, nics: u32) -> Vec<(u64, usize)> {
 
 #[test]
 fn a_migration_costs_each_host_the_same_with_20_000_nics_on_500_hosts() {
-    // The source adds `DepartedGuest` and `RemoteGuest`, and drops `Local` and `SpoofFilter`. The target adds `SpoofFilter`, `FormerGateway`
-    // and `Local`, and drops `RemoteGuest`. Every other host replaces one `RemoteGuest`.
+    // The source adds `DepartedGuest` and `RemoteGuest`, and drops `Local` and `SpoofFilter`. The target adds
+    // `SpoofFilter`, `FormerGateway` and `Local`, and drops `RemoteGuest`. Every other host replaces one `RemoteGuest`.
     let expected = [(2, 4), (2, 4), (2, 2)];
     assert_eq!(work_for_one_migration(5, 200), expected);
     assert_eq!(work_for_one_migration(500, 20_000), expected);

@@ -112,7 +112,8 @@ pub enum Call {
     Pause,
     /// Resumes a guest that was paused by a request, an I/O error (the failed requests are retried), or a completed or
     /// failed save. Rejected with `not_now` during a save: its connection must close first. A guest that is paused for
-    /// a migration stays paused, because the destination may already run it; only [`Call::ResumeAfterAbort`] rules that out.
+    /// a migration stays paused, because the destination may already run it; only [`Call::ResumeAfterAbort`] rules that
+    /// out.
     Resume,
     /// The migration for which the guest is paused was aborted: resume the guest unless it has another pause reason. No
     /// effect if the guest is not paused for this migration.
@@ -177,8 +178,8 @@ pub enum Call {
     PlugDisk {
         config: Box<DiskConfig>,
     },
-    /// Passes the open files of a disk in [`Status::disks_needing_files`]: the top file, then the backing chain, nearest
-    /// first.
+    /// Passes the open files of a disk in [`Status::disks_needing_files`]: the top file, then the backing chain,
+    /// nearest first.
     DiskFiles {
         epoch: u64,
         disk: String,

@@ -5,8 +5,8 @@
 //! second. Windows expects the leaves at 0x4000_0000, where other guests find KVM's leaves. KVM's leaves then move up
 //! by 0x100, where Linux also finds them.
 //!
-//! Like all CPUID, the enlightenments are fixed when the guest starts. [`missing_features`] lists those that another host's KVM
-//! lacks.
+//! Like all CPUID, the enlightenments are fixed when the guest starts. [`missing_features`] lists those that another
+//! host's KVM lacks.
 
 use std::ops::RangeInclusive;
 

@@ -1,10 +1,10 @@
 //! The flash device in which UEFI firmware stores its variables.
 //!
 //! The guest reads it as memory, except for the first block: KVM cannot switch a memory slot between readable and
-//! trapping, and the firmware reads the chip status only in that block. Writes trap and are decoded by [`FlashCommandState`].
-//! After a sequence of changes, a thread writes the image to its file ([`vmm_control::variables`]). Like a disk, that
-//! file is closed when the lease expires and reopened later. The image survives a reset. The file also holds the TPM
-//! state.
+//! trapping, and the firmware reads the chip status only in that block. Writes trap and are decoded by
+//! [`FlashCommandState`]. After a sequence of changes, a thread writes the image to its file
+//! ([`vmm_control::variables`]). Like a disk, that file is closed when the lease expires and reopened later. The image
+//! survives a reset. The file also holds the TPM state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -3,7 +3,7 @@
 //! state can leak into it.
 //!
 //! [`layout`] is the memory map, [`kvm`] and [`msi`] wrap the kernel interfaces, and [`build`] assembles the machine.
-//! [`built_in_devices`] has the PCI functions of every guest, [`cdroms`] the CD-ROM drives, and [`smm`] the support for Secure
+//! [`fixed`] has the PCI functions of every guest, [`cdroms`] the CD-ROM drives, and [`smm`] the support for Secure
 //! Boot. Disks and NICs are hot-pluggable: [`inventory`] tracks them, and [`device_manager`] opens and closes them.
 
 pub mod build;

@@ -114,7 +114,7 @@ pub trait PciFunction: Send + Sync {
     /// Reads configuration space. `register` is below 4096; unimplemented registers read as zero.
     fn config_read(&self, register: u16, data: &mut [u8]);
 
-    /// Writes configuration space. The bus then calls [`decoded_bars`](Self::decoded) again.
+    /// Writes configuration space. The bus then calls [`decoded_bars`](Self::decoded_bars) again.
     fn config_write(&self, register: u16, data: &[u8]);
 
     /// Memory ranges that the function currently decodes. Not all of them belong to a BAR.

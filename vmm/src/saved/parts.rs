@@ -258,7 +258,7 @@ impl MachineComponents {
         Ok(self.devices.request_pending_removals(&self.pci)?)
     }
 
-    /// Saves all state except memory; call after [`quiesce`](Self::settle). Devices may write to memory until this
+    /// Saves all state except memory; call after [`quiesce`](Self::quiesce). Devices may write to memory until this
     /// returns.
     pub fn save(&self) -> Result<Vec<Payload>, MachineStateError> {
         use PayloadKind as Kind;

@@ -7,7 +7,8 @@
 //! - [`Node::child`] and [`Node::children`] consume the existence of a node, but not its value or its children;
 //! - [`Node::take`] and the methods built on it consume a value, and only if the reader understands that value.
 //!
-//! [`Node::unconsumed_notices`] then describes everything else, except for the matches of a table of [`IgnoreRule`] settings.
+//! [`Node::unconsumed_notices`] then describes everything else, except for the matches of a table of [`IgnoreRule`]
+//! settings.
 
 mod limits;
 mod parse;

@@ -160,7 +160,7 @@ impl QueryScheduler {
         self.allowed_queries().find(|(_, due)| *due <= now).map(|(query, _)| query)
     }
 
-    /// When [`due_query`](Self::due_query) or [`take_report`](Self::report) next returns something.
+    /// When [`due_query`](Self::due_query) or [`take_report`](Self::take_report) next returns something.
     pub fn next_wakeup(&self) -> Option<Elapsed> {
         let report_at = self.has_changes().then(|| self.reported_at.map_or(Duration::ZERO, |at| at + REPORT_INTERVAL));
         self.allowed_queries().map(|(_, due)| due).chain(report_at).min()

@@ -1,5 +1,5 @@
 //! This host's own network: it carries out the changes that the log requests, and reports the configuration on its disk
-//! (docs/design/host-networking.md). The crate `hostnet` does the work; [`apply_change`] runs one change, and [`peers`] has
+//! (docs/design/host-networking.md). The crate `hostnet` does the work; [`change`] runs one change, and [`peers`] has
 //! the requests between hosts. [`neighbors`] serves what the switches advertise.
 
 mod change;

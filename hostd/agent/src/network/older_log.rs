@@ -20,7 +20,7 @@ pub(super) struct LogRollbackDetector {
 #[derive(Clone, Copy)]
 enum Phase {
     Unchecked,
-    /// The log ended at `local_seq` and lacks `lost`.
+    /// The log ended at `local_seq` and lacks `lost_seq`.
     RolledBack {
         local_seq: Seq,
         lost_seq: Seq,

@@ -33,7 +33,8 @@ impl Tap {
         Self::attach_with_queues(bridge, mac, 1).map(|(tap, _)| tap)
     }
 
-    /// Like [`attach_to_bridge`](Self::plug), with this many queues. Also returns the descriptors of all queues except the first.
+    /// Like [`attach_to_bridge`](Self::attach_to_bridge), with this many queues. Also returns the descriptors of all
+    /// queues except the first.
     pub(crate) fn attach_with_queues(
         bridge: &str,
         mac: MacAddr,

@@ -225,8 +225,8 @@ impl DiskResolver {
         self.resolve_with_access(Access::ReadWrite, spec, allowed)
     }
 
-    /// Like [`DiskResolver::resolve`] for a preflight check. Its only side effects are the login and the scan for a missing
-    /// direct LUN. No guest may use these paths.
+    /// Like [`DiskResolver::resolve`] for a preflight check. Its only side effects are the login and the scan for a
+    /// missing direct LUN. No guest may use these paths.
     pub fn resolve_for_preflight(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<ResolvedSpec, GuestFilesError> {
         self.resolve_with_access(Access::Inspect, spec, allowed)
     }

@@ -6,7 +6,7 @@
 //! - [`monitor`], per domain: connects and probes it, and writes its metadata if this host is the metadata owner.
 //! - [`leases`], per shared domain with guests of this host: kills guests whose lease the domain has revoked.
 //! - [`reservation`], per block or Ceph domain: registers this host, and evicts unreachable ones.
-//! - [`worker_host`], per job whose next step belongs to this host. [`guest`] holds its calls to the VMM.
+//! - [`worker`], per job whose next step belongs to this host. [`guest`] holds its calls to the VMM.
 //! - [`growth`], per guest with stored disks: extends thin volumes ahead of its writes.
 //! - [`backup`], per backup task that is assigned to this host.
 //! - [`upload`], per upload request.

@@ -78,8 +78,8 @@ pub struct Provenance {
     pub retention: Option<Retention>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupLabel>,
-    /// The [`LedgerEntry::sort_time_ms`] of the backups that the site's earlier histories had made of the VM. A clock may
-    /// have dated those after this one.
+    /// The [`LedgerEntry::sort_time_ms`] of the backups that the site's earlier histories had made of the VM. A clock
+    /// may have dated those after this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "follows_ms")]
     pub min_sort_time_ms: Option<u64>,

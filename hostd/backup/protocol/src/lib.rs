@@ -347,8 +347,8 @@ pub enum Message {
         done_bytes: u64,
         total_bytes: u64,
     },
-    /// All source data of a backup has been read. The worker waits for [`COMMIT_LINE`], because only hostd can check that
-    /// the volumes did not change meanwhile.
+    /// All source data of a backup has been read. The worker waits for [`COMMIT_LINE`], because only hostd can check
+    /// that the volumes did not change meanwhile.
     ReadComplete,
     /// The images of [`Operation::Mount`] can be opened.
     Mounted,

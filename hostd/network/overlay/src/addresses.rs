@@ -18,7 +18,8 @@ const CLAIM_PROTOCOL: AddressProtocol = AddressProtocol::Other(0x71);
 const CLAIM_METRIC: u32 = 7443;
 
 impl Links {
-    /// All addresses, each with the index of its interface and with whether [`Links::add_claimed_address`] has added it.
+    /// All addresses, each with the index of its interface and with whether [`Links::add_claimed_address`] has added
+    /// it.
     pub(crate) fn addresses(&mut self) -> Result<Vec<(u32, IpNet, bool)>> {
         let responses =
             self.0.dump(Message::GetAddress(AddressMessage::default())).with_operation("list the addresses")?;

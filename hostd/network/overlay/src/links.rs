@@ -171,8 +171,8 @@ impl Links {
             .with_operation("delete VLANs from a bridge port")
     }
 
-    /// The index of the link, if [`Links::set_alias`] has completed it with these settings. Any other link of that name is
-    /// outdated or half created, and is deleted.
+    /// The index of the link, if [`Links::set_alias`] has completed it with these settings. Any other link of that name
+    /// is outdated or half created, and is deleted.
     pub(crate) fn adopt_or_delete(&mut self, name: &str, settings: &str) -> Result<Option<u32>> {
         match self.find(name)? {
             Some(link) if link.alias == settings => Ok(Some(link.index)),

@@ -26,7 +26,8 @@ pub(crate) const UPLINK: &str = "quplink";
 pub(crate) const FORMER_GATEWAYS_HOP: Ipv4Addr = Ipv4Addr::new(169, 254, 0, 1);
 /// The multicast address at which the VXLAN device sends a copy to each former gateway of the local guests.
 pub(crate) const FORMER_GATEWAYS_MAC: MacAddr = MacAddr(0x0f, 0x71, 0, 0, 0, 0);
-/// Like [`FORMER_GATEWAYS_HOP`] and [`FORMER_GATEWAYS_MAC`], for the gateways of all hosts on a network with port forwards.
+/// Like [`FORMER_GATEWAYS_HOP`] and [`FORMER_GATEWAYS_MAC`], for the gateways of all hosts on a network with port
+/// forwards.
 pub(crate) const ALL_GATEWAYS_HOP: Ipv4Addr = Ipv4Addr::new(169, 254, 0, 2);
 pub(crate) const ALL_GATEWAYS_MAC: MacAddr = MacAddr(0x0f, 0x71, 0, 0, 0, 1);
 /// For each NIC's outbound connections, and for each forwarded port on a host. They take entries in the host's

@@ -99,7 +99,8 @@ impl Admission {
         &self.limits
     }
 
-    /// Called for each membership, because the layer outlives it. `has_reserved_quota` selects the hosts with reserved capacity.
+    /// Called for each membership, because the layer outlives it. `has_reserved_quota` selects the hosts with reserved
+    /// capacity.
     pub fn attach(&self, metrics: &Arc<Metrics>, has_reserved_quota: impl Fn(HostId) -> bool + Send + 'static) {
         let mut tables = self.tables();
         tables.metrics = Arc::downgrade(metrics);

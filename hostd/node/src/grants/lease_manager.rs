@@ -337,8 +337,8 @@ impl LeaseManager {
         self.discount_delay(gap, MonotonicTime::MAX);
     }
 
-    /// [`Self::discount_stall`] for a check at `now` that is late by `delay`. Short delays count too, because a starved leader
-    /// has many. An election or a heartbeat that was handled after the delay moves no further than `now`.
+    /// [`Self::discount_stall`] for a check at `now` that is late by `delay`. Short delays count too, because a starved
+    /// leader has many. An election or a heartbeat that was handled after the delay moves no further than `now`.
     pub(crate) fn discount_delay(&mut self, delay: Duration, now: MonotonicTime) {
         let Some(session) = self.session.as_mut().filter(|_| delay >= JITTER_MAX) else { return };
         let hosts = session

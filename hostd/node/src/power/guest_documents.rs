@@ -146,7 +146,8 @@ pub async fn undecryptable_documents(cluster: &dyn Cluster, spec: &VmSpec) -> Re
     Ok(documents)
 }
 
-/// The leader's side of [`decrypt_via_leader`]. The name of the field is part of the encryption, so this decrypts no password.
+/// The leader's side of [`decrypt_via_leader`]. The name of the field is part of the encryption, so this decrypts no
+/// password.
 pub(crate) fn decrypt(member: &Member, document: GuestDocument, ciphertext: &str) -> Result<Option<String>, String> {
     let keys = secrets::load_keys(member)?;
     let sealed = BASE64_NOPAD.decode(ciphertext.as_bytes()).ok().map(Sealed);

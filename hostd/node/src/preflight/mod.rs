@@ -2,9 +2,9 @@
 //! KVM.
 //!
 //! The proposer of a start, placement or migration queries the hosts in the scheduler's order of preference until one
-//! passes ([`with_preflight_results`]). The failures are sent with the command, so `decide` excludes those hosts and includes the
-//! causes in the placement's explanation. No result outlasts an attempt, so a fix takes effect at the next one.
-//! `hostd_agent::reconcile::preflight` runs the checks.
+//! passes ([`with_preflight_results`]). The failures are sent with the command, so `decide` excludes those hosts and
+//! includes the causes in the placement's explanation. No result outlasts an attempt, so a fix takes effect at the next
+//! one. `hostd_agent::reconcile::preflight` runs the checks.
 
 pub(crate) mod batch;
 

@@ -49,7 +49,7 @@ fn scope_of_element(object: &str) -> Option<ScopeKind> {
         .or((object == "system").then_some(ScopeKind::Site))
 }
 
-/// A role on an object of this type, which is `system` or an element such as `normalize_vm`.
+/// A role on an object of this type, which is `system` or an element such as `vm`.
 pub fn permission_support(role: &Value, object: &str) -> Support {
     let Some(scope) = scope_of_element(object) else {
         let object_without_roles = OBJECTS_WITHOUT_ROLES.iter().find(|(_, element, _)| *element == object);

@@ -115,7 +115,8 @@ fn types_with_secrets(lines: &[String]) -> BTreeSet<&str> {
             uses.extend(identifiers(line).map(|inner| (outer, inner)));
         }
     }
-    // `EncryptedGuestSecrets` replaces the hash where it encrypts the secrets of these, and only if the request has any.
+    // `EncryptedGuestSecrets` replaces the hash where it encrypts the secrets of these, and only if the request has
+    // any.
     uses.retain(|(outer, _)| !["VmSpecBody", "VmRunOnceBody"].contains(outer));
     let mut found = BTreeSet::from(["Secret", "SecretText"]);
     while let Some(&(outer, _)) = uses.iter().find(|(outer, inner)| found.contains(inner) && !found.contains(outer)) {

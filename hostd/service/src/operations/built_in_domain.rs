@@ -29,7 +29,7 @@ const MESSAGE_BYTES_MAX: usize = 2048;
 
 const CREATE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// `local_host_id` supplies the data directory, which only a dry run takes from another host than `host`.
+/// `local_host` supplies the data directory, which only a dry run takes from another host than `host`.
 fn definition(local_host: &Host, host: HostId) -> DomainAdd {
     let fold = local_host.member.current_fold();
     let name: String = fold

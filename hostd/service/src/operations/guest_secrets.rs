@@ -51,7 +51,8 @@ impl EncryptedGuestSecrets {
     }
 }
 
-/// Call it after [`EncryptedGuestSecrets::encrypt`], because a retry has other ciphertexts. `vm` is the VM that the request changes.
+/// Call it after [`EncryptedGuestSecrets::encrypt`], because a retry has other ciphertexts. `vm` is the VM that the
+/// request changes.
 pub(super) async fn encrypt_documents(
     writer: &Writer,
     first_boot: &mut Option<FirstBoot>,

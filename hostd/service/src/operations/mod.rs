@@ -11,7 +11,7 @@
 //! | [`Writer`] | passed an early check; the state machine authorizes each command |
 //! | [`Requester`] | is authenticated, possibly as anonymous; the operation checks the permission |
 //!
-//! Most writes are one command: [`Writer::resolve_vm`] or [`Writer::host`], then [`Writer::flush`].
+//! Most writes are one command: [`Writer::resolve_vm`] or [`Writer::host`], then [`Writer::write`].
 
 pub mod access;
 pub mod actions;
@@ -204,7 +204,7 @@ impl Writer {
         self.propose(self.idempotency_key.clone(), command).await.map(WriteResponse::from)
     }
 
-    /// Reports what [`Writer::flush`] would do, also if the request is no dry run.
+    /// Reports what [`Writer::write`] would do, also if the request is no dry run.
     async fn simulate(&self, command: Command) -> Result<WriteResponse, Problem> {
         let response = self.host.member.dry_run_command(self.actor(), self.in_selected_project(command)).await?;
         Ok(self.add_event_descriptions(response).await)

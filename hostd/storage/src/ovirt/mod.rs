@@ -1,7 +1,7 @@
 //! Imports data domains of oVirt 4 and Oracle Linux Virtualization Manager in place, without copying data.
 //!
-//! [`layout`] finds the volumes in files or in a volume group, [`ovf`] converts the engine's VM definitions, [`convert_metadata`]
-//! converts both to a Quorate description, and [`take_over`] is the only module that writes.
+//! [`layout`] finds the volumes in files or in a volume group, [`ovf`] converts the engine's VM definitions,
+//! [`describe`] converts both to a Quorate description, and [`take_over`] is the only module that writes.
 
 mod describe;
 mod layout;

@@ -133,7 +133,7 @@ impl Hosts {
         run(command)
     }
 
-    /// Runs a `run_cli` command on the first host.
+    /// Runs a `quorate` command on the first host.
     pub(crate) fn run_cli(&self, arguments: &str) -> anyhow::Result<()> {
         let mut command = Command::new(self.binaries.join("quorate"));
         command.env_clear().arg("--socket").arg(self.all[0].socket()).args(arguments.split_whitespace());

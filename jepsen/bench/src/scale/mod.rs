@@ -74,7 +74,7 @@ pub(crate) struct SiteArgs {
     /// Directory of hostd, dwhd, vmm, quorate-netd and quorate [default: that of this program]
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
-    /// Arguments of a `run_cli` command to run on each new site, such as 'site set --voters 5'; repeatable
+    /// Arguments of a `quorate` command to run on each new site, such as 'site set --voters 5'; repeatable
     #[arg(long, value_name = "COMMAND")]
     setup: Vec<String>,
     /// Also print the increase of the metrics of the leader and of the last host, by background task and route

@@ -37,8 +37,8 @@ pub(crate) struct Overlay {
 }
 
 impl Overlay {
-    /// Caches a write, which is visible to all readers at once. `offset` and the length are multiples of [`SECTOR_BYTES`], as
-    /// checked when the request was parsed.
+    /// Caches a write, which is visible to all readers at once. `offset` and the length are multiples of
+    /// [`SECTOR_BYTES`], as checked when the request was parsed.
     pub(crate) fn write(&mut self, writer: HostId, offset: u64, data: &Bytes) {
         debug_assert!(offset.is_multiple_of(SECTOR_BYTES as u64) && data.len().is_multiple_of(SECTOR_BYTES));
         let dirty = self.dirty.entry(writer).or_default();

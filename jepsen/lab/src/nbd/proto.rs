@@ -84,8 +84,8 @@ pub(crate) enum Command {
     Other(u16),
 }
 
-/// A request of the transmission phase. `offset` and `length` are unvalidated; call [`Request::check_range`] before using
-/// them.
+/// A request of the transmission phase. `offset` and `length` are unvalidated; call [`Request::check_range`] before
+/// using them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Request {
     pub command: Command,

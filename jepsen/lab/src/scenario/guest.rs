@@ -39,7 +39,7 @@ pub(crate) struct GuestSpec<'a> {
     pub address: Option<&'a str>,
     /// With QEMU's guest agent.
     pub has_agent: bool,
-    /// Highly available: its permit is of class `is_ha`.
+    /// Highly available: its permit is of class `lease`.
     pub is_ha: bool,
 }
 

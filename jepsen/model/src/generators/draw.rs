@@ -69,7 +69,8 @@ impl<'a> GeneratorContext<'a> {
         Some(fields)
     }
 
-    /// Like [`GeneratorContext::pick_due_command`] half of the time. Otherwise the command is one that nothing has asked for.
+    /// Like [`GeneratorContext::pick_due_command`] half of the time. Otherwise the command is one that nothing has
+    /// asked for.
     pub(crate) fn pick_due_command_or(&self, generate_fields: impl FnOnce() -> Option<Value>) -> Option<Value> {
         if self.next_bool() { self.pick_due_command() } else { generate_fields() }
     }

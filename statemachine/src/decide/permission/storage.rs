@@ -128,7 +128,7 @@ impl Roles {
             )
     }
 
-    /// The role on the domain of the disk. Such a role shows the disk, but never its contents. Only `admin_on` shows the
+    /// The role on the domain of the disk. Such a role shows the disk, but never its contents. Only `admin` shows the
     /// disks of an isolated cluster to others, or the disks of others to a user of an isolated cluster.
     pub fn role_on_disk_domain(&self, state: &State, disk: DiskId) -> Option<UserRole> {
         let stored_disk = state.disks.get(&disk)?;

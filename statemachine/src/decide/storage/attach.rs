@@ -147,7 +147,8 @@ pub(super) fn clear_owner_of_removed(state: &State, before: &VmSpec, after: &VmS
     clear_owner(state, disks_of(before).filter(|old| disks_of(after).all(|it| it != *old)))
 }
 
-/// Like [`clear_owner_of_removed`], for a restore. The disks that the undo of a preview attaches again stay with the VM.
+/// Like [`clear_owner_of_removed`], for a restore. The disks that the undo of a preview attaches again stay with the
+/// VM.
 pub(super) fn clear_owner_of_replaced(state: &State, vm: VmId, before: &VmSpec, after: &VmSpec) -> Vec<Event> {
     let kept_disks: Vec<_> =
         state.spec_before_preview(vm).into_iter().flat_map(exclusive_disks_of).chain(disks_of(after)).collect();

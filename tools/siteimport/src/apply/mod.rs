@@ -1,7 +1,7 @@
 //! The step `apply`: sends the requests of the drafts that agree with the plan.
 //!
-//! It can be killed anywhere. A [`ImportMark`] or a VM's record precedes each object, so the next run recognizes the object as
-//! its own and completes it.
+//! It can be killed anywhere. An [`ImportMark`] or a VM's record precedes each object, so the next run recognizes the
+//! object as its own and completes it.
 
 mod requests;
 mod storage;

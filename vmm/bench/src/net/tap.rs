@@ -36,7 +36,7 @@ impl Network {
         Self::new_in_namespace_with_queues(1)
     }
 
-    /// Like [`new_in_namespace`](Self::enter). More than one queue makes a multiqueue tap.
+    /// Like [`new_in_namespace`](Self::new_in_namespace). More than one queue makes a multiqueue tap.
     pub(crate) fn new_in_namespace_with_queues(queues: usize) -> Result<Self> {
         let open = || File::options().read(true).write(true).open("/dev/net/tun");
         let tun = unshare(CloneFlags::CLONE_NEWNET).map_err(io::Error::from).and_then(|()| open());

@@ -92,7 +92,7 @@ impl Ahci {
         AhciHandle(Arc::downgrade(&self.controller))
     }
 
-    /// Creates a controller without a thread. The caller executes commands with [`step_inline`](Self::step_here).
+    /// Creates a controller without a thread. The caller executes commands with [`step_inline`](Self::step_inline).
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn without_thread(
         drives: Drives,

@@ -90,7 +90,7 @@ impl SerialPort {
     }
 
     /// Returns the device that signals pending input. The poller clears the signal before
-    /// [`fill_rx_fifo`](Self::take_input).
+    /// [`fill_rx_fifo`](Self::fill_rx_fifo).
     pub fn console_device(&self) -> Arc<ConsoleDevice> {
         Arc::clone(&self.console)
     }

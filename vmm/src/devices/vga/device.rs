@@ -91,7 +91,7 @@ impl Vga {
         Display { shared: Arc::clone(&self.shared) }
     }
 
-    /// The device for [`VBE_PORTS`](super::MODE_PORTS).
+    /// The device for [`VBE_PORTS`](super::VBE_PORTS).
     pub fn vbe_ports(&self) -> VbePorts {
         VbePorts(Arc::clone(&self.shared))
     }

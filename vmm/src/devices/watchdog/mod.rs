@@ -4,8 +4,8 @@
 //! - [`timer`]: the registers and both stages as a pure state machine with an external clock.
 //! - [`device`]: the PCI function, and the thread that waits for expiry.
 //!
-//! The clock is the guest's run time ([`RunGate::run_time`](crate::cpu::gate::RunGate::ran_for)), so the remaining time
-//! does not change while a guest is paused for any reason or saved.
+//! The clock is the guest's run time ([`RunGate::run_time`](crate::cpu::gate::RunGate::run_time)), so the remaining
+//! time does not change while a guest is paused for any reason or saved.
 //!
 //! Like the real chip, this is a conventional PCI function: its registers occupy the space that a PCI Express
 //! capability would need.

@@ -82,7 +82,7 @@ impl Xhci {
         Ok(Arc::new(Self { worker: Worker::start(NAME, gate, engine).map_err(XhciError::Thread)? }))
     }
 
-    /// Creates a controller without a thread. The caller delivers reports with [`run_pass_now`](Self::step_here).
+    /// Creates a controller without a thread. The caller delivers reports with [`run_pass_now`](Self::run_pass_now).
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn without_thread(memory: GuestMemory, sink: &dyn MsiSink, gate: Arc<RunGate>) -> Result<Arc<Self>, XhciError> {
         let engine = Engine::new(memory, sink)?;

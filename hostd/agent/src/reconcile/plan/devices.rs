@@ -5,8 +5,8 @@
 //!
 //! A device is reported as unplugged only when the VMM does not have it and no task is about to pass it, because after
 //! that event its disk may be attached to another guest (S2). A plug without a response therefore stays in flight
-//! indefinitely ([`Guest::plugging`]), as do files that are being opened ([`Guest::file_handovers`]), and any status from
-//! before the response is ignored ([`Guest::observe_devices`]).
+//! indefinitely ([`Guest::plugging`]), as do files that are being opened ([`Guest::file_handovers`]), and any status
+//! from before the response is ignored ([`Guest::observe_devices`]).
 
 use statemachine::ids::{Seq, VmId};
 use statemachine::resize::corrected_size;

@@ -369,7 +369,8 @@ pub enum VmmCommand {
         id: Seq,
     },
     Pause,
-    /// Ends a user's pause, or retries after a disk error. `requested_at` is the seq of the last pause or resume command.
+    /// Ends a user's pause, or retries after a disk error. `requested_at` is the seq of the last pause or resume
+    /// command.
     Resume {
         requested_at: Seq,
     },

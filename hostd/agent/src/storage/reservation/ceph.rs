@@ -1,5 +1,5 @@
-//! The steps of [`ReservationMonitor`] on Ceph, where a host registers the address of its kernel client, and an eviction is a
-//! blocklist entry (ADR 93).
+//! The steps of [`ReservationMonitor`] on Ceph, where a host registers the address of its kernel client, and an
+//! eviction is a blocklist entry (ADR 93).
 
 use std::time::Instant;
 

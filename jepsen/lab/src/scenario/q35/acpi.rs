@@ -69,7 +69,7 @@ pub(crate) fn add_table_facts(facts: &mut Facts, name: &str, source: &str) {
     }
 }
 
-/// Parses the lines of acpiexec's `parse_paths` command: depth, type and path.
+/// Parses the lines of acpiexec's `paths` command: depth, type and path.
 pub(crate) fn parse_paths(output: &str) -> Vec<String> {
     let parse = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
         [depth, _, path] if depth.parse::<u8>().is_ok() => Some(path.to_owned()),

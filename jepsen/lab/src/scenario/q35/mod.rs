@@ -2,8 +2,8 @@
 //! that these types added.
 //!
 //! [`launch`] runs a guest inside a host, and the guest (`jepsen/lab/guest-disk/probe`) writes a raw dump of its hardware.
-//! [`dump`] loads a dump, [`hardware`] and [`acpi`] turn it into [`collect_facts`], and [`compare`] matches each difference with
-//! a reason. [`queues`] is the only part that needs a cluster.
+//! [`dump`] loads a dump, [`hardware`] and [`acpi`] turn it into [`facts`], and [`compare`] matches each difference
+//! with a reason. [`queues`] is the only part that needs a cluster.
 
 mod acpi;
 mod acpica;

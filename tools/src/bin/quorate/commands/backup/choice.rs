@@ -67,7 +67,8 @@ pub(crate) fn other_vm_warning(args: &BackupRestoreArgs) -> Result<String, Failu
 }
 
 /// `backups` are those of all VMs that had the name, oldest first. `existing` is the id of the VM that has it now.
-/// Returns warnings too. Without `--backup`, the result is the VM's last backup by time, which [`newest_backup`] must confirm.
+/// Returns warnings too. Without `--backup`, the result is the VM's last backup by time, which [`newest_backup`] must
+/// confirm.
 pub(crate) fn choose_backup(
     mut backups: Vec<BackupView>,
     existing_vm_id: Option<&str>,

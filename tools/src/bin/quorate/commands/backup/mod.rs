@@ -284,7 +284,7 @@ pub(crate) async fn wait_and_report(context: &Context, response: &WriteResponse)
     wait_and_report_message(context, response, None).await
 }
 
-/// `print_result` replaces the description of the task's result.
+/// `done_message` replaces the description of the task's result.
 pub(crate) async fn wait_and_report_message(
     context: &Context,
     response: &WriteResponse,

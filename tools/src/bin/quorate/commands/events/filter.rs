@@ -16,7 +16,8 @@ use super::lines::EntityNames;
 use crate::common::collection::Collection;
 use crate::output;
 
-/// The entities that events identify by ID: the noun, its list unless [`EntityNames`] has it, and the events with its names.
+/// The entities that events identify by ID: the noun, its list unless [`EntityNames`] has it, and the events with its
+/// names.
 const ENTITY_KINDS: [(&str, Option<Collection>, &str); 10] = [
     ("vm", None, "VmDefined,VmRenamed,VmDeleted"),
     ("host", None, "HostJoined,HostRenamed,HostRemoved"),

@@ -1,4 +1,4 @@
-//! `quorate network check`, `adopt` and `run_profile`, and `quorate network mac-pool`.
+//! `quorate network check`, `adopt` and `profile`, and `quorate network mac-pool`.
 
 use std::collections::BTreeSet;
 

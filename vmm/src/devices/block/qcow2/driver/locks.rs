@@ -11,8 +11,8 @@ use super::runtime::Task;
 /// Locks on ranges of the guest's disk. A request that uses the mapping of a range holds it shared, and one that changes
 /// the mapping holds its clusters exclusively. So a cluster is never freed while I/O to it is in flight.
 ///
-/// A task holds one range at a time, and takes it before any other lock. [`SectorAligner`](super::sectors::Sectors) has a
-/// second set, for ranges of the file, which is taken last.
+/// A task holds one range at a time, and takes it before any other lock.
+/// [`SectorAligner`](super::sectors::SectorAligner) has a second set, for ranges of the file, which is taken last.
 #[derive(Default)]
 pub(super) struct RangeLocks {
     shared: RefCell<Slab<Range<u64>>>,

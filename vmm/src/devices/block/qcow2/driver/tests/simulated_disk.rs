@@ -1,5 +1,5 @@
-//! A [`KernelIo`] on files in memory. An operation stays in flight until the test completes it, and a write is durable only
-//! after a sync that started later than its completion.
+//! A [`KernelIo`] on files in memory. An operation stays in flight until the test completes it, and a write is durable
+//! only after a sync that started later than its completion.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
