@@ -90,8 +90,16 @@ pub(crate) async fn run(context: &Context, command: TemplateCommand) -> Result<(
         TemplateCommand::Delete { template } => print_success(
             context,
             &client.call(routes::templates_remove(&template)).await?,
-            &format!("template {template} deleted"),
+            &deletion_message(&template),
         ),
+    }
+}
+
+/// A name without a version selects only the newest version.
+fn deletion_message(template: &str) -> String {
+    match template.contains('@') || template.parse::<statemachine::ids::TemplateId>().is_ok() {
+        true => format!("template {template} deleted"),
+        false => format!("the newest version of template {template} is deleted"),
     }
 }
 
@@ -134,5 +142,16 @@ impl Tabular for List<TemplateView> {
                 it.note.clone(),
             ]
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_deletion_of_a_name_reports_only_its_newest_version() {
+        assert_eq!(deletion_message("debian"), "the newest version of template debian is deleted");
+        assert_eq!(deletion_message("debian@1"), "template debian@1 deleted");
     }
 }
